@@ -12,12 +12,12 @@ from werkzeug.routing import Map, MapAdapter
 
 from api.auth import run_tokens
 from api.auth.authenticator import Authenticator, parse_bearer
-from api.auth.journal import Journal
+from api.auth.journal import AuditJournal
 from api.auth.rate_limits import RateLimits
-from api.catalog import all_sockets, get_route_table
+from api.catalog import get_route_table, list_websocket_routes
 from api.catch_up import CatchUp
 from api.deps import Deps
-from api.dispatch.background import Background
+from api.dispatch.background import BackgroundTasks
 from api.dispatch.call import Call, Services
 from api.dispatch.dispatcher import Caller, Dispatcher
 from api.dispatch.response_store import ResponseStore
@@ -28,7 +28,7 @@ from api.http.closing import ShutdownSignal
 from api.http.connection import HttpConnection
 from api.http.errors import AuthenticationFailed, PermissionDenied, translate
 from api.http.matching import MatchOnlyRule
-from api.http.proxies import came_from_run, find_client_address, is_sent_in_cleartext
+from api.http.proxies import came_from_pipeline_run, find_client_address, is_sent_in_cleartext
 from api.http.request import Request
 from api.http.responses import Reply, make_error_reply
 from api.resources.memo import Memo
@@ -57,9 +57,9 @@ class Api:
 
     def __init__(self, deps: Deps, table: RouteTable[Call], socket_routes: Iterable[SocketRoute]) -> None:
         self.closing = ShutdownSignal()
-        self.journal = Journal(deps)
+        self.journal = AuditJournal(deps)
         self.responses = ResponseStore(deps)
-        self.background = Background(deps.contain)
+        self.background = BackgroundTasks(deps.contain)
         self.routes = table.routes
         self._table = table
         self._deps = deps
@@ -83,7 +83,7 @@ class Api:
         )
         self.dispatcher = Dispatcher(services)
         self._by_name = {route.name: route for route in self.routes}
-        self._paths = bind_paths(table)
+        self._paths = build_url_matcher(table)
         self._dashboard = static.LazyFiles(deps.static)
         self._manual = static.LazyFiles(deps.manual)
         self._installer = deps.installer
@@ -136,10 +136,10 @@ class Api:
         for name, value in self.dispatcher.make_headers(caller).items():
             reply.headers.setdefault(name, value)
         origin = request.headers.get("origin")
-        cors.add_cors_headers(reply.headers, origin, self._list_origins(origin, request.scope))
+        cors.add_cors_headers(reply.headers, origin, self._list_allowed_origins(origin, request.scope))
         return reply
 
-    def _list_origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
+    def _list_allowed_origins(self, origin: str | None, scope: Mapping[str, Any]) -> Set[str]:
         """Return the CORS origins that may use this API: the configured ones, and other nodes' dashboards.
 
         Other nodes' dashboards are allowed so that their open pages can fail over when their node stops. If no origins
@@ -148,32 +148,32 @@ class Api:
         configured = self._settings.cors_origins
         if origin is None or origin in configured:
             return configured
-        return configured | {origin} if cors.is_member_origin(origin, self._deps.replica.state, scope) else configured
+        return configured | {origin} if cors.is_node_origin(origin, self._deps.replica.state, scope) else configured
 
     async def _route_request(self, request: Request, caller: Caller) -> Reply:
         if request.path.startswith(PREFIX):
             # ACME servers use plain HTTP, and the response is not secret.
-            return await acme_challenges.respond(self._challenges, request)
+            return await acme_challenges.serve_acme_challenge(self._challenges, request)
         self._require_tls(request.scope)
         if registry.is_registry_path(request.path):
-            return await registry.respond(self.dispatcher, request, caller)
+            return await registry.serve_registry_http(self.dispatcher, request, caller)
         is_probe = self._probes.find("GET", request.path.removeprefix("/api")) is not None
         if not (is_probe or request.path.startswith("/api/")):
             files = await (self._manual if request.path.startswith("/docs") else self._dashboard).load()
-            file = static.respond(files, request, partial(self._list_member_origins, request.scope))
-            file = file or await logos.respond(self.dispatcher.services, request)
+            file = static.serve_static_file(files, request, partial(self._list_member_origins, request.scope))
+            file = file or await logos.serve_logo(self.dispatcher.services, request)
             if file is not None:
                 return file
-        origins = self._list_origins(request.headers.get("origin"), request.scope)
+        origins = self._list_allowed_origins(request.headers.get("origin"), request.scope)
         permission = cors.handle_preflight(request.method, request.headers, origins)
         if permission is not None:
             return permission
-        cost = 0 if is_probe or came_from_run(request.scope) else 1
+        cost = 0 if is_probe or came_from_pipeline_run(request.scope) else 1
         self.dispatcher.admit(caller, "reads" if request.method in ("GET", "HEAD") else "writes", cost=cost)
         if request.path in (install.SCRIPT, install.PROGRAM):
-            return await install.respond(self._installer, request, self._settings.trusted_proxies)
+            return await install.serve_installer(self._installer, request, self._settings.trusted_proxies)
         if request.path == install.PROGRESS:
-            return await install.record_progress(self._deps, request, self._settings.trusted_proxies)
+            return await install.record_install_progress(self._deps, request, self._settings.trusted_proxies)
         return await self.dispatcher.dispatch(request, caller, *self._match_route(request))
 
     def is_run_token(self, authorization: str) -> bool:
@@ -190,7 +190,7 @@ class Api:
             raise PermissionDenied("this node refuses plain HTTP from other machines (`tls: required`): use https://")
 
     def _list_member_origins(self, scope: Mapping[str, Any]) -> Iterable[str]:
-        return sorted(cors.list_member_origins(self._deps.replica.state, scope))
+        return sorted(cors.list_node_origins(self._deps.replica.state, scope))
 
     def _match_route(self, request: Request) -> tuple[Route[Call], Mapping[str, Any]]:
         """Return the request's route and path parameters. Raises werkzeug's NotFound or MethodNotAllowed."""
@@ -201,7 +201,9 @@ class Api:
         """Raise ApiError if a WebSocket must be rejected before its credentials are read."""
         self._require_tls(scope)
         self.dispatcher.admit(caller, "WebSockets")
-        if not cors.may_connect(origin, host, self._settings.cors_origins and self._list_origins(origin, scope)):
+        if not cors.may_open_websocket(
+            origin, host, self._settings.cors_origins and self._list_allowed_origins(origin, scope)
+        ):
             raise PermissionDenied(f"web pages of {origin} may not connect: the origin is not in --cors-origins")
 
     def reply_with_error(self, error: Exception, request: Request) -> Reply:
@@ -210,7 +212,7 @@ class Api:
 
 
 @cache
-def bind_paths(table: RouteTable[Call]) -> MapAdapter:
+def build_url_matcher(table: RouteTable[Call]) -> MapAdapter:
     """Return a URL matcher that maps a path and a method to a route's name."""
     paths = [MatchOnlyRule(route.rule, endpoint=route.name, methods=[route.method]) for route in table.routes]
     return Map(paths, strict_slashes=True, merge_slashes=False, redirect_defaults=False).bind("")
@@ -224,4 +226,4 @@ def create_app(deps: Deps) -> Api:
     Raises:
         api.route.RouteTableError: a route is declared twice, or lacks a required access declaration.
     """
-    return Api(deps, get_route_table(), all_sockets())
+    return Api(deps, get_route_table(), list_websocket_routes())

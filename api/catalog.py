@@ -16,13 +16,15 @@ from api.routes.resource_types import MODULES
 def get_route_table() -> RouteTable[Call]:
     """Return the table of all HTTP routes. Raises RouteTableError if a route does not declare its access."""
     nouns = (route for module in MODULES for route in module.ROUTES)
-    return RouteTable((*nouns, *batch.ROUTES, *docs.make_routes(all_sockets()), *graphql.ROUTES, *stream.ROUTES))
+    return RouteTable(
+        (*nouns, *batch.ROUTES, *docs.make_routes(list_websocket_routes()), *graphql.ROUTES, *stream.ROUTES)
+    )
 
 
 def all_routes() -> tuple[Route[Call], ...]:
     return get_route_table().routes
 
 
-def all_sockets() -> tuple[SocketRoute, ...]:
+def list_websocket_routes() -> tuple[SocketRoute, ...]:
     others = (*stream.SOCKETS, *exec.SOCKETS, *graphql.SOCKETS)
     return (*others, requests.make_socket_route(others))

@@ -38,7 +38,7 @@ RETRY_PAUSE_S = 0.05
 """Delay between attempts to confirm a write with the same leader."""
 
 
-class _SharedCall:
+class _CoalescedLeaderCall:
     """Coalesces calls to the leader: one runs at a time, and serves all requests that arrived before it started."""
 
     def __init__(self, call: Callable[[], Awaitable[None]]) -> None:
@@ -85,8 +85,8 @@ class CatchUp:
         self._cluster = deps.cluster
         self._replica = deps.replica
         self._settings = deps.settings
-        self._unconfirmed = _SharedCall(lambda: deps.cluster.catch_up())
-        self._confirmed = _SharedCall(lambda: deps.cluster.catch_up(confirmed=True))
+        self._unconfirmed = _CoalescedLeaderCall(lambda: deps.cluster.catch_up())
+        self._confirmed = _CoalescedLeaderCall(lambda: deps.cluster.catch_up(confirmed=True))
         self._next_check_s = self._rests_until_s = self._failed_at_s = self._confirmed_at_s = -math.inf
 
     @property
@@ -105,19 +105,19 @@ class CatchUp:
     def record_confirmation(self) -> None:
         self._confirmed_at_s = trio.current_time()
 
-    async def try_confirm(self) -> bool:
+    async def try_confirm_with_leader(self) -> bool:
         """Make a single attempt of `prepare_write`, and return whether it succeeded."""
-        return await self._ask_leader(self._confirmed, TIMEOUT_S) is None
+        return await self._catch_up_with_timeout(self._confirmed, TIMEOUT_S) is None
 
     async def prepare_read(self) -> None:
         """Before a read, wait for any log entries that this node has received but not yet applied."""
         if self._cluster.is_behind and trio.current_time() >= self._rests_until_s:
-            await self._ask_leader(self._unconfirmed, READ_TIMEOUT_S)
+            await self._catch_up_with_timeout(self._unconfirmed, READ_TIMEOUT_S)
 
-    async def prepare_leaderless(self) -> None:
+    async def catch_up_best_effort(self) -> None:
         """Catch up with the leader if it responds, before a request that also works without a leader."""
         if self.may_lag:
-            await self._ask_leader(self._unconfirmed, TIMEOUT_S)
+            await self._catch_up_with_timeout(self._unconfirmed, TIMEOUT_S)
 
     async def prepare_write(self, is_exempt: Callable[[], Awaitable[bool]] | None = None) -> None:
         """Wait until the local state has all acknowledged writes, retrying through an election. Raises Unavailable.
@@ -126,7 +126,7 @@ class CatchUp:
         """
         deadline_s = trio.current_time() + self._settings.propose_timeout_s
         leader_id = self._cluster.leader_id
-        failure = await self._ask_leader(self._confirmed, TIMEOUT_S)
+        failure = await self._catch_up_with_timeout(self._confirmed, TIMEOUT_S)
         if failure is None or (is_exempt is not None and await is_exempt()):
             return
         last_attempt_s = min(deadline_s, trio.current_time() + self._settings.leader_wait_s)
@@ -138,9 +138,11 @@ class CatchUp:
                 await self._cluster.wait_for_leader_change(leader_id)
             leader_id = self._cluster.leader_id
             # A slow node may need the full timeout of a proposal.
-            failure = await self._ask_leader(self._confirmed, max(TIMEOUT_S, deadline_s - trio.current_time()))
+            failure = await self._catch_up_with_timeout(
+                self._confirmed, max(TIMEOUT_S, deadline_s - trio.current_time())
+            )
 
-    async def find_newer(self, state: State) -> State | None:
+    async def fetch_newer_state(self, state: State) -> State | None:
         """Catch up before a request is rejected on the basis of `state`.
 
         Return the newer state, or None if unchanged.
@@ -150,7 +152,7 @@ class CatchUp:
             if now_s >= self._next_check_s:
                 self._next_check_s = max(now_s, self._next_check_s + CHECK_INTERVAL_S)
             await trio.sleep_until(self._next_check_s)
-            await self._ask_leader(self._unconfirmed, TIMEOUT_S)
+            await self._catch_up_with_timeout(self._unconfirmed, TIMEOUT_S)
         return None if self._replica.state is state else self._replica.state
 
     @property
@@ -161,7 +163,7 @@ class CatchUp:
         """
         return self._cluster.leader_id != self._cluster.node_id or self._cluster.is_behind
 
-    async def _ask_leader(self, call: _SharedCall, timeout_s: float) -> Unavailable | None:
+    async def _catch_up_with_timeout(self, call: _CoalescedLeaderCall, timeout_s: float) -> Unavailable | None:
         with trio.move_on_after(timeout_s):
             failure = await call.join()
             self._failed_at_s = -math.inf if failure is None else trio.current_time()

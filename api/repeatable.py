@@ -35,7 +35,7 @@ RANDOM = _RepeatableRandom()
 
 
 @contextmanager
-def seeded(seed: bytes) -> Iterator[None]:
+def use_seed(seed: bytes) -> Iterator[None]:
     """Derive the values of `RANDOM` from `seed`, in this task and in the tasks and threads that it starts."""
     token = _stream.set((seed, itertools.count()))
     try:
@@ -47,7 +47,7 @@ def seeded(seed: bytes) -> Iterator[None]:
 def restart_sequence() -> AbstractContextManager[None]:
     """Return a context in which `RANDOM` restarts the current seed's sequence from the beginning."""
     stream = _stream.get()
-    return nullcontext() if stream is None else seeded(stream[0])
+    return nullcontext() if stream is None else use_seed(stream[0])
 
 
 def branch_sequence(name: str) -> AbstractContextManager[None]:
@@ -56,4 +56,4 @@ def branch_sequence(name: str) -> AbstractContextManager[None]:
     Its values do not depend on how many were drawn before, which a cache may change.
     """
     stream = _stream.get()
-    return nullcontext() if stream is None else seeded(hmac.digest(stream[0], name.encode(), "sha256"))
+    return nullcontext() if stream is None else use_seed(hmac.digest(stream[0], name.encode(), "sha256"))

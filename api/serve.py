@@ -17,8 +17,8 @@ from hypercorn.utils import wrap_app
 from msgspec import Struct
 
 from api.app import Api
-from api.http.hypercorn_fixes.connection import Connection, ConnectionLimits, Tls
-from api.http.proxies import unwrap_from_run, unwrap_proxied
+from api.http.hypercorn_fixes.connection import Connection, ConnectionLimits, TlsSettings
+from api.http.proxies import mark_as_from_pipeline_run, rewrite_proxied_scope
 
 log = structlog.get_logger()
 BACKLOG = 512
@@ -58,7 +58,7 @@ class ServeConfig(Struct, frozen=True, kw_only=True):
 class _Server:
     """Accepts connections and keeps track of the open ones."""
 
-    def __init__(self, app: Api, config: ServeConfig, tls: Tls | None) -> None:
+    def __init__(self, app: Api, config: ServeConfig, tls: TlsSettings | None) -> None:
         hypercorn_config = Config()
         # By default hypercorn closes a connection after 1000 requests without announcing it.
         hypercorn_config.keep_alive_max_requests = sys.maxsize
@@ -73,7 +73,7 @@ class _Server:
         self._app = wrap_app(app, hypercorn_config.wsgi_max_body_size, "asgi")
 
         async def answer_proxied(scope: Any, receive: Any, send: Any) -> None:
-            unwrapped: Any = unwrap_proxied(scope)
+            unwrapped: Any = rewrite_proxied_scope(scope)
             await app(unwrapped, receive, send)
 
         self._proxied_app = wrap_app(answer_proxied, hypercorn_config.wsgi_max_body_size, "asgi")
@@ -82,7 +82,7 @@ class _Server:
             # Require a run's token: any program on the machine can connect, and this port needs no client certificate.
             authorization = dict(scope["headers"]).get(b"authorization", b"").decode("latin-1")
             if scope["type"] == "http" and app.is_run_token(authorization):
-                unwrapped: Any = unwrap_from_run(scope)
+                unwrapped: Any = mark_as_from_pipeline_run(scope)
                 await app(unwrapped, receive, send)
             elif scope["type"] == "http":
                 await send({"type": "http.response.start", "status": 403, "headers": []})
@@ -109,10 +109,10 @@ class _Server:
     async def handle_proxied(self, stream: trio.SocketStream) -> None:
         await self._serve(stream, self._proxied_app, None)
 
-    async def handle_run(self, stream: trio.SocketStream) -> None:
+    async def handle_from_pipeline_run(self, stream: trio.SocketStream) -> None:
         await self._serve(stream, self._run_app, None)
 
-    async def _serve(self, stream: trio.SocketStream, app: AppWrapper, tls: Tls | None) -> None:
+    async def _serve(self, stream: trio.SocketStream, app: AppWrapper, tls: TlsSettings | None) -> None:
         if len(self.connections) >= self._config.max_connections:
             oldest = next((connection for connection in self.connections if connection.is_idle), None)
             if oldest is None:
@@ -137,7 +137,7 @@ async def serve(
     bind: Sequence[tuple[str, int]],
     shutdown: trio.Event,
     config: ServeConfig | None = None,
-    tls: Tls | None = None,
+    tls: TlsSettings | None = None,
     proxied: AsyncIterable[trio.SocketStream] | None = None,
     from_runs: AsyncIterable[trio.SocketStream] | None = None,
     accept_more: Callable[[Accept], Awaitable[None]] | None = None,
@@ -171,13 +171,13 @@ async def serve(
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
                 for listener in listeners:
-                    accepting.start_soon(_accept, server, listener, connections)
+                    accepting.start_soon(_accept_connections, server, listener, connections)
                 if proxied is not None:
                     accepting.start_soon(_serve_streams, server.handle_proxied, proxied, connections)
                 if from_runs is not None:
-                    accepting.start_soon(_serve_streams, server.handle_run, from_runs, connections)
+                    accepting.start_soon(_serve_streams, server.handle_from_pipeline_run, from_runs, connections)
                 if accept_more is not None:
-                    accepting.start_soon(accept_more, partial(_accept, server, connections=connections))
+                    accepting.start_soon(accept_more, partial(_accept_connections, server, connections=connections))
                 task_status.started([(str(host), int(port)) for host, port in addresses])
                 await shutdown.wait()
                 accepting.cancel_scope.cancel()
@@ -192,7 +192,7 @@ async def serve(
         timer.cancel_scope.cancel()
 
 
-async def _accept(server: _Server, listener: trio.SocketListener, connections: trio.Nursery) -> None:
+async def _accept_connections(server: _Server, listener: trio.SocketListener, connections: trio.Nursery) -> None:
     await trio.serve_listeners(server.handle, [listener], handler_nursery=connections)
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from consensus.clock_steps import NO_STEPS, TOLERANCE_S, Period, Steps
+from consensus.clock_steps import NO_STEPS, TOLERANCE_S, ClockJumps, Period
 
 SETTLED_S = 300.0
 """After a jump, the system clock is followed once it has run steadily for this long. Shorter errors have no effect."""
@@ -54,7 +54,7 @@ class Reading(Struct, frozen=True):
     @property
     def is_followed(self) -> bool:
         """Whether the daemon is following its system clock."""
-        return _agree(self.machine_s, self.agreed_s)
+        return _times_agree(self.machine_s, self.agreed_s)
 
     @property
     def is_settled(self) -> bool:
@@ -62,7 +62,7 @@ class Reading(Struct, frozen=True):
         return self.even_s >= SETTLED_S or (self.is_followed and not self.has_jumped)
 
 
-class Record(Struct, frozen=True):
+class StoredClockState(Struct, frozen=True):
     """The state of a `Clock` that is stored across restarts.
 
     Attributes:
@@ -72,7 +72,7 @@ class Record(Struct, frozen=True):
 
     last_s: float
     rejected_s: float = 0.0
-    steps: Steps = NO_STEPS
+    steps: ClockJumps = NO_STEPS
 
 
 def monotonic_s() -> float:
@@ -80,7 +80,7 @@ def monotonic_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def read_machine_s() -> float:
+def read_system_time_s() -> float:
     return time.time()
 
 
@@ -92,7 +92,7 @@ class Clock:
     """
 
     def __init__(
-        self, machine_s: Callable[[], float] = read_machine_s, steady_s: Callable[[], float] = monotonic_s
+        self, machine_s: Callable[[], float] = read_system_time_s, steady_s: Callable[[], float] = monotonic_s
     ) -> None:
         self.is_confirmed = False
         self._machine_s = machine_s
@@ -109,13 +109,13 @@ class Clock:
         self._has_jumped = False
         self._is_rejected = False
         self._steps = NO_STEPS
-        self._unverified: Record | None = None
+        self._unverified: StoredClockState | None = None
         """The record from the previous daemon, for as long as the time elapsed since then is unknown."""
         self._is_new = False
         """Whether this node has no stored record and has not compared its clock yet."""
         self._lock = threading.RLock()
 
-    def start(self, earliest_s: float = 0.0, record: Record | None = None) -> None:
+    def start(self, earliest_s: float = 0.0, record: StoredClockState | None = None) -> None:
         """Start watching the system clock for jumps.
 
         `earliest_s` is the Unix time at which the node's certificate becomes valid. A node with an earlier time accepts
@@ -146,7 +146,7 @@ class Clock:
                 # The previous daemon may have been running for a while after its last record.
                 self._steps = record.steps.add(record.last_s + LEAP_S / 2, base_s - recorded_s, self.now_s())
 
-    def make_record(self) -> Record:
+    def make_record(self) -> StoredClockState:
         """Return the state to store for the next daemon.
 
         While the clock is distrusted, the record has the latest time that has certainly been reached.
@@ -154,11 +154,11 @@ class Clock:
         with self._lock:
             time_s, steps = self.now_s(), self._steps
             certain_s = self.limit_s(time_s)
-            if self.is_doubted:
+            if self.has_unconfirmed_jump:
                 # The next daemon may count the downtime before this one's start as if it came after this record.
                 own = Period(steps.since_s, time_s + SETTLED_S, LEAP_S)
                 steps = steps.merge((own,)).add(time_s, certain_s - time_s, certain_s)
-            return Record(certain_s, self.error_s if self._is_rejected else 0.0, steps)
+            return StoredClockState(certain_s, self.error_s if self._is_rejected else 0.0, steps)
 
     def stop(self) -> None:
         """Stop watching for jumps, and return to the plain system clock."""
@@ -192,7 +192,7 @@ class Clock:
         self._has_jumped = self._held_s is not None or doubt_s is not None
 
     @property
-    def steps(self) -> Steps:
+    def steps(self) -> ClockJumps:
         """The known jumps of cluster time."""
         return self._steps
 
@@ -203,19 +203,19 @@ class Clock:
         return 0.0 if self._held_s is None or self._seen_s is None else self._seen_s - self._held_s
 
     @property
-    def is_reliable(self) -> bool:
+    def can_sign_certificates(self) -> bool:
         """Whether the time is reliable enough to sign a node certificate. Peers reject one with wrong dates."""
         return self._seen_s is None or self.is_confirmed or self.read().even_s >= SETTLED_S
 
     @property
-    def is_doubted(self) -> bool:
+    def has_unconfirmed_jump(self) -> bool:
         """Whether the clock has jumped since the previous daemon ran, and the new time is still unconfirmed."""
         return self._doubt_s is not None and self._seen_s is not None
 
     @property
     def is_trusted(self) -> bool:
         """Whether the time is reliable enough to correct stored timestamps."""
-        return self.is_confirmed or (not self.error_s and (self._is_continuous or self.is_reliable))
+        return self.is_confirmed or (not self.error_s and (self._is_continuous or self.can_sign_certificates))
 
     def limit_s(self, time_s: float) -> float:
         """Cap `time_s` at the current time or, while the clock is distrusted, at the time certainly reached."""
@@ -254,28 +254,28 @@ class Clock:
                 self._is_rejected = False
                 self._has_jumped = own.has_jumped and bool(absent)
             self.is_confirmed = majority_s is not None
-            self._learn_steps(others)
+            self._merge_peer_jumps(others)
             if self.is_confirmed or best.even_s >= SETTLED_S:
                 self._doubt_s = self._unverified = None
 
     def confirm(self, leader: Reading) -> bool:
         """Return whether the leader's reading confirms this clock, so that no other node needs to be asked."""
         with self._lock:
-            if is_settled := leader.is_confirmed and not self.error_s and _agree(leader.agreed_s, self.now_s()):
+            if is_settled := leader.is_confirmed and not self.error_s and _times_agree(leader.agreed_s, self.now_s()):
                 self.is_confirmed = True
-                self._learn_steps([leader])
+                self._merge_peer_jumps([leader])
             return is_settled
 
-    def follow_machine(self) -> None:
+    def adopt_system_time(self) -> None:
         """Adopt the system time, because a time service has just synchronised it for the first time."""
         with self._lock:
             self._set(self.read().machine_s)
             self._doubt_s, self._is_rejected = None, False
 
-    def _learn_steps(self, others: Sequence[Reading]) -> None:
+    def _merge_peer_jumps(self, others: Sequence[Reading]) -> None:
         """Merge in the jumps that other nodes know of, and drop those that were merely this node's downtime."""
         time_s, record = self.now_s(), self._unverified
-        agreeing = [each for each in others if _agree(each.agreed_s, time_s)]
+        agreeing = [each for each in others if _times_agree(each.agreed_s, time_s)]
         if self._is_new:
             self._steps, self._is_new = NO_STEPS if agreeing else self._steps, False
         elif record is not None and any(0 <= time_s - record.last_s <= each.even_s for each in agreeing):
@@ -285,7 +285,7 @@ class Clock:
 
     def _set(self, time_s: float) -> None:
         base_s = time_s - self._steady_s()
-        if self._held_s is not None or not _agree(time_s, self._machine_s()):
+        if self._held_s is not None or not _times_agree(time_s, self._machine_s()):
             self._hold(base_s)
 
     def _hold(self, base_s: float) -> None:
@@ -293,7 +293,7 @@ class Clock:
         if self._seen_s is None:
             return
         former_s, steady_s = self._seen_s if self._held_s is None else self._held_s, self._steady_s()
-        if not _agree(base_s, former_s):
+        if not _times_agree(base_s, former_s):
             self._steps = self._steps.add(former_s + steady_s, base_s - former_s, base_s + steady_s)
         # Use half the tolerance as hysteresis, so that a clock that drifts near the limit does not flap.
         self._held_s = None if abs(base_s - self._seen_s) <= TOLERANCE_S / 2 else base_s
@@ -306,7 +306,9 @@ def _rank_credibility(reading: Reading) -> tuple[bool, bool, float, float]:
 
 def _find_majority_s(readings: Sequence[Reading], absent: int) -> float | None:
     """Return the system time that most nodes agree on, or None if there is no credible majority yet."""
-    group = max(([each for each in readings if _agree(each.machine_s, one.machine_s)] for one in readings), key=len)
+    group = max(
+        ([each for each in readings if _times_agree(each.machine_s, one.machine_s)] for one in readings), key=len
+    )
     # Overruled clocks do not become the majority because other nodes are down.
     count = len(readings) + (absent if all(each.is_rejected for each in group) else 0)
     if len(group) <= max(1, count / 2):
@@ -317,7 +319,7 @@ def _find_majority_s(readings: Sequence[Reading], absent: int) -> float | None:
     return sorted(each.machine_s for each in group)[len(group) // 2]
 
 
-def _agree(one_s: float, other_s: float) -> bool:
+def _times_agree(one_s: float, other_s: float) -> bool:
     return abs(one_s - other_s) <= TOLERANCE_S
 
 
@@ -335,7 +337,7 @@ def expiry_s(time_s: float) -> float:
     return CLOCK.limit_s(time_s)
 
 
-def get_steps() -> Steps:
+def get_steps() -> ClockJumps:
     """Return the known jumps of cluster time, which do not count towards the age of data."""
     return CLOCK.steps
 

@@ -28,19 +28,19 @@ class Period(Struct, frozen=True):
         return self.first_s - TOLERANCE_S <= last_s and first_s <= self.last_s + TOLERANCE_S
 
 
-class Steps(Struct, frozen=True):
+class ClockJumps(Struct, frozen=True):
     """The most recent periods that ended with a clock jump, and the Unix time `since_s` when the current one began."""
 
     periods: tuple[Period, ...] = ()
     since_s: float = 0.0
 
-    def add(self, last_s: float, step_s: float, now_s: float) -> Steps:
+    def add(self, last_s: float, step_s: float, now_s: float) -> ClockJumps:
         """Return the record after a jump of `step_s` seconds to `now_s`, which ends the current period at `last_s`."""
         ended = (*self.periods, Period(self.since_s, last_s, 0.0))
         shifted = tuple(Period(each.first_s, each.last_s, each.shift_s + step_s) for each in ended)
-        return Steps(since_s=now_s).merge(shifted)
+        return ClockJumps(since_s=now_s).merge(shifted)
 
-    def merge(self, others: tuple[Period, ...]) -> Steps:
+    def merge(self, others: tuple[Period, ...]) -> ClockJumps:
         """Return the record merged with the periods of another node whose clock agrees with this one."""
         periods = list(self.periods)
         for new in others:
@@ -51,9 +51,9 @@ class Steps(Struct, frozen=True):
             else:
                 periods.append(new)
         periods.sort(key=lambda each: each.last_s + each.shift_s)
-        return Steps(tuple(periods[-MAX_PERIODS:]), self.since_s)
+        return ClockJumps(tuple(periods[-MAX_PERIODS:]), self.since_s)
 
-    def convert_s(self, at_s: float, now_s: float) -> float:
+    def to_current_clock_s(self, at_s: float, now_s: float) -> float:
         """Convert a timestamp to the current clock. A timestamp that is in no recorded period is returned unchanged."""
         periods = (*self.periods, Period(self.since_s, now_s, 0.0))
         return at_s + max((each.shift_s for each in periods if each.overlaps(at_s, at_s)), default=0.0)
@@ -63,4 +63,4 @@ class Steps(Struct, frozen=True):
         return max([0.0, *(each.shift_s for each in self.periods if each.overlaps(at_s, at_s))])
 
 
-NO_STEPS = Steps()
+NO_STEPS = ClockJumps()

@@ -94,6 +94,6 @@ def invalid(message: str) -> Refusal:
     return Refusal(code=RefusalCode.INVALID, message=message)
 
 
-def refuse_level(level: int, needed: int) -> Refusal:
+def refuse_feature_level(level: int, needed: int) -> Refusal:
     """Return the rejection for a command that needs a higher feature level than the cluster has."""
     return conflict(f"this needs feature level {needed}, the cluster is at {level} until all of its nodes are upgraded")

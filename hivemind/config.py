@@ -194,22 +194,22 @@ def load(flags: Mapping[str, Any], env: Mapping[str, str], config_file: Path | N
         ConfigError: a setting is invalid or unknown.
     """
     values: dict[str, Any] = {}
-    path = config_file or _find_file(env)
+    path = config_file or _find_config_file(env)
     if path is not None:
         values.update(read_file(path))
     for setting in SETTINGS:
         if text := env.get(setting.env_name):
-            values[setting.name] = _parse(setting, text, f"environment variable {setting.env_name}")
+            values[setting.name] = _parse_setting(setting, text, f"environment variable {setting.env_name}")
     for name, flag in flags.items():
         if flag is None or flag == ():
             continue
         setting = _BY_NAME[name]
         text = flag if isinstance(flag, str) else ",".join(map(str, flag))
-        values[name] = _parse(setting, text, f"flag {setting.flag}")
-    return _build(values)
+        values[name] = _parse_setting(setting, text, f"flag {setting.flag}")
+    return _build_config(values)
 
 
-def unknown_variables(env: Mapping[str, str]) -> list[str]:
+def list_unknown_env_variables(env: Mapping[str, str]) -> list[str]:
     """Return the ``HIVEMIND_…`` variables that Hivemind neither reads nor sets in tasks. They are probably typos."""
     known = {setting.env_name for setting in SETTINGS} | _CLIENT_VARIABLES
     return sorted(
@@ -219,7 +219,7 @@ def unknown_variables(env: Mapping[str, str]) -> list[str]:
     )
 
 
-def _find_file(env: Mapping[str, str]) -> Path | None:
+def _find_config_file(env: Mapping[str, str]) -> Path | None:
     if explicit := env.get("HIVEMIND_CONFIG"):
         return Path(explicit)
     places = (Path("hivemind.yaml"), Path.home() / ".hivemind/config.yaml", Path("/etc/hivemind/config.yaml"))
@@ -265,7 +265,7 @@ def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
     The entries of a mapping or list are parsed one by one, so their values may contain commas.
     """
     if setting.parse_pair is None or not isinstance(value, dict | list):
-        return _parse(setting, _file_text(value), origin)
+        return _parse_setting(setting, _yaml_value_to_text(value), origin)
     if isinstance(value, list):
         # For backward compatibility, split an item that contains several comma-separated pairs.
         items = [part for item in map(str, value) for part in (item.split(",") if _is_list_of_pairs(item) else [item])]
@@ -287,7 +287,7 @@ def _is_list_of_pairs(item: str) -> bool:
     return all("=" in part for part in item.split(",") if part)
 
 
-def _file_text(value: Any) -> str:
+def _yaml_value_to_text(value: Any) -> str:
     if isinstance(value, dict):
         return ",".join(f"{key}={item or ''}" for key, item in value.items())
     if isinstance(value, list):
@@ -296,14 +296,14 @@ def _file_text(value: Any) -> str:
     return "off" if text.lower() in ("false", "no", "off") else text
 
 
-def _parse(setting: Setting, text: str, origin: str) -> Any:
+def _parse_setting(setting: Setting, text: str, origin: str) -> Any:
     try:
         return setting.parse(text)
     except ValueError as error:
         raise ConfigError(f"{origin}: expected {setting.expected}, got {text!r}") from error
 
 
-def _build(values: dict[str, Any]) -> DaemonConfig:
+def _build_config(values: dict[str, Any]) -> DaemonConfig:
     """Build and validate the config from `values`, which maps setting names to parsed values."""
     data_dir = values.setdefault("data_dir", default_data_dir())
     # An existing member ignores the bootstrap and join settings, so the files that they name may be gone.

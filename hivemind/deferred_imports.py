@@ -45,11 +45,11 @@ class LazyPackage(LazyModule):
         return getattr(self._load(), attribute)
 
 
-class _Unused:
+class _PlaceholderBase:
     """A placeholder base class for library classes that Hivemind never instantiates."""
 
 
-def defer_calls(name: str, *functions: str) -> LazyModule:
+def make_lazy_function_module(name: str, *functions: str) -> LazyModule:
     """Return a lazy module whose `functions` can be imported by name without loading the real module.
 
     The real module is imported when one of the functions is called.
@@ -99,7 +99,7 @@ def import_command_libraries() -> None:
         LazyModule("ipaddress"),  # for urllib.parse
         LazyModule("selectors"),  # for socket
         LazyModule("msgspec.inspect"),
-        defer_calls("msgspec._json_schema", "schema", "schema_components"),
+        make_lazy_function_module("msgspec._json_schema", "schema", "schema_components"),
         # msgspec imports three names from this module, all of which `typing` has since Python 3.11.
         hidden=("typing_extensions",),
     ):
@@ -115,23 +115,27 @@ def import_daemon_libraries() -> None:
     with replace_modules(LazyPackage("asyncio"), hidden=("greenlet", "rich")):
         import_module("structlog")
     # werkzeug's package imports its own server and test client. The API uses only its errors and its router.
-    with replace_modules(defer_calls("werkzeug.serving", "run_simple"), defer_calls("werkzeug.test", "Client")):
+    with replace_modules(
+        make_lazy_function_module("werkzeug.serving", "run_simple"),
+        make_lazy_function_module("werkzeug.test", "Client"),
+    ):
         import_module("werkzeug")
     # hypercorn can read its logging configuration from a file, but the daemon never passes one.
-    with replace_modules(defer_calls("logging.config", "dictConfig", "fileConfig")):
+    with replace_modules(make_lazy_function_module("logging.config", "dictConfig", "fileConfig")):
         import_module("hypercorn.logging")
     # The API serves HTTP/1.1 in one process. hypercorn uses multiprocessing's event only in type annotations.
     with replace_modules(
-        defer_calls("hypercorn.protocol.h2", "H2Protocol"), LazyModule("multiprocessing.synchronize", Event=object)
+        make_lazy_function_module("hypercorn.protocol.h2", "H2Protocol"),
+        LazyModule("multiprocessing.synchronize", Event=object),
     ):
         import_module("hypercorn.trio")
     # prometheus_client has an HTTP server of its own, which the daemon never starts.
     with replace_modules(
-        LazyModule("http.server", BaseHTTPRequestHandler=_Unused),
-        LazyModule("socketserver", ThreadingMixIn=_Unused),
+        LazyModule("http.server", BaseHTTPRequestHandler=_PlaceholderBase),
+        LazyModule("socketserver", ThreadingMixIn=_PlaceholderBase),
         LazyModule("wsgiref.simple_server", make_server=None, WSGIRequestHandler=object, WSGIServer=object),
     ):
         import_module("prometheus_client")
     # Only image builds use HTTP/2, and h2's connection loads large tables for header compression.
-    with replace_modules(defer_calls("h2.connection", "H2Connection")):
+    with replace_modules(make_lazy_function_module("h2.connection", "H2Connection")):
         import_module("runtime.engine.docker.grpc_server")

@@ -33,12 +33,12 @@ def decode_secret(data: bytes, origin: str) -> str:
 
 def read_passphrase(path: Path) -> bytes:
     """Read the passphrase for a new encrypted archive. The file may be binary. Raises BadSecretFile."""
-    if not (passphrase := list_passphrases(path)[0]):
+    if not (passphrase := list_passphrase_candidates(path)[0]):
         raise BadSecretFile(f"{path} is empty")
     return passphrase
 
 
-def list_passphrases(path: Path) -> list[bytes]:
+def list_passphrase_candidates(path: Path) -> list[bytes]:
     """Return the interpretations of a passphrase file to try on an existing archive, the current format first.
 
     Releases up to 0.6.0 used the file's raw bytes, even if it was empty, and the API accepts passphrases without

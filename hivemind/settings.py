@@ -64,7 +64,7 @@ def _parse_boolean(value: str) -> bool:
     return value.lower() in ("true", "on", "yes", "1")
 
 
-def _reserve(parse: Callable[[str], int]) -> Callable[[str], int | str]:
+def _make_reservation_parser(parse: Callable[[str], int]) -> Callable[[str], int | str]:
     def parse_reserve(value: str) -> int | str:
         if value in ("auto", "off"):
             return value
@@ -82,7 +82,7 @@ def _parse_size(value: str) -> int:
     return size
 
 
-def _pool_size(value: str) -> int:
+def _parse_pool_size(value: str) -> int:
     if (size := memory_bytes(value)) < 256 << 20:
         raise ValueError
     return size
@@ -92,13 +92,13 @@ def _parse_address(value: str) -> str:
     return str(ipaddress.ip_address(value))
 
 
-def _node_id(value: str) -> str:
+def _parse_node_id(value: str) -> str:
     if not NODE_ID.fullmatch(value):
         raise ValueError
     return value
 
 
-def _one_of(*choices: str) -> Callable[[str], str]:
+def _make_choice_parser(*choices: str) -> Callable[[str], str]:
     def parse(value: str) -> str:
         if value not in choices:
             raise ValueError
@@ -135,13 +135,13 @@ def _parse_label(key: str, text: str) -> tuple[str, str]:
     return key.strip(), text
 
 
-def _parse_helper(place: str, name: str) -> tuple[str, str]:
+def _parse_credential_helper(place: str, name: str) -> tuple[str, str]:
     if not place.strip() or not HELPER_NAME.fullmatch(name.rstrip()):
         raise ValueError
     return normalize_registry_prefix(place.strip()), name.rstrip()
 
 
-def _pairs(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str], dict[str, str]]:
+def _make_pairs_parser(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str], dict[str, str]]:
     def parse(value: str) -> dict[str, str]:
         parts = [part.partition("=") for part in value.split(",") if part]
         if not all(equals for _, equals, _ in parts):
@@ -151,7 +151,7 @@ def _pairs(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str],
     return parse
 
 
-def _rate_limit(value: str) -> RateLimits | None:
+def _parse_rate_limit(value: str) -> RateLimits | None:
     if value == "off":
         return None
     match = re.fullmatch(r"(\d+)/minute,(\d+)/hour", value)
@@ -189,7 +189,7 @@ def _parse_origin(value: str) -> str:
 _SCHEME_PORTS = {"http": ":80", "https": ":443"}
 
 
-def _docker_host(value: str) -> str:
+def _parse_docker_host(value: str) -> str:
     if not re.match(r"(unix|tcp|http|https)://.", value):
         raise ValueError
     return value
@@ -229,7 +229,7 @@ _FIELDS = {"label": "labels", "credential_helper": "credential_helpers"}
 
 
 SETTINGS: tuple[Setting, ...] = (
-    Setting("name", _node_id, "an id of a-z, 0-9, '.' and '-'", "Node ID (default: generated at first start)."),
+    Setting("name", _parse_node_id, "an id of a-z, 0-9, '.' and '-'", "Node ID (default: generated at first start)."),
     Setting(
         "data_dir",
         Path,
@@ -239,7 +239,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("pool_dir", Path, "a directory", "Directory for the storage pool (default: the data directory)."),
     Setting(
         "pool_max_size",
-        _pool_size,
+        _parse_pool_size,
         "a size of at least 256Mi, such as 100G",
         "Maximum size of the storage pool's file (default: until its disk is nearly full).",
     ),
@@ -266,26 +266,26 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("cluster_secret_file", Path, "a readable file", "File with the cluster secret."),
     Setting(
         "runtime",
-        _one_of("auto", "docker", "process"),
+        _make_choice_parser("auto", "docker", "process"),
         "auto, docker or process",
         "Container engine; auto chooses at the node's first start.",
     ),
-    Setting("docker_host", _docker_host, "unix:///… or tcp://…", "Address of the Docker engine."),
+    Setting("docker_host", _parse_docker_host, "unix:///… or tcp://…", "Address of the Docker engine."),
     Setting(
         "reserved_memory",
-        _reserve(_parse_size),
+        _make_reservation_parser(_parse_size),
         "auto, off, or a size such as 512M",
         "Memory reserved for the daemon, the engine and the system.",
     ),
     Setting(
         "reserved_pids",
-        _reserve(int),
+        _make_reservation_parser(int),
         "auto, off, or a number",
         "Processes and threads reserved for the daemon, the engine and the system.",
     ),
     Setting(
         "label",
-        _pairs(_parse_label),
+        _make_pairs_parser(_parse_label),
         "key=value",
         "Node label.",
         env="HIVEMIND_LABELS",
@@ -294,10 +294,10 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting(
         "credential_helper",
-        _pairs(_parse_helper),
+        _make_pairs_parser(_parse_credential_helper),
         "HOST=NAME, for the program docker-credential-NAME",
         "Credential helper for an image registry, such as 1234.dkr.ecr.eu-west-1.amazonaws.com=ecr-login.",
-        parse_pair=_parse_helper,
+        parse_pair=_parse_credential_helper,
         repeatable=True,
     ),
     Setting("trivy", _parse_text, "a program, or off", "Trivy executable for image scans (default: `trivy` in PATH)."),
@@ -314,7 +314,7 @@ SETTINGS: tuple[Setting, ...] = (
         "Source of Trivy's Java database (default: next to the vulnerability database); off: copy it to"
         " DATA_DIR/trivy/java-db yourself.",
     ),
-    Setting("rate_limit", _rate_limit, "off, or N/minute,M/hour", "API rate limits per address and per user."),
+    Setting("rate_limit", _parse_rate_limit, "off, or N/minute,M/hour", "API rate limits per address and per user."),
     Setting(
         "trusted_proxies",
         _parse_networks,
@@ -340,7 +340,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("token_key_lifetime", _parse_seconds, "seconds", "Rotation age of the token signing key (30 days)."),
     Setting(
         "tls",
-        _one_of("optional", "required", "auto", "off"),
+        _make_choice_parser("optional", "required", "auto", "off"),
         "optional, required, off or auto",
         "API TLS with the cluster's CA: alongside plain HTTP (optional), plain HTTP only from this machine (required),"
         " no plain HTTP (auto), or disabled (off).",
@@ -352,12 +352,12 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("admin_password_file", Path, "a readable file", "File with the admin password."),
     Setting(
         "log_level",
-        _one_of("debug", "info", "warning", "error"),
+        _make_choice_parser("debug", "info", "warning", "error"),
         "debug, info, warning or error",
         "Minimum log level.",
     ),
-    Setting("log_format", _one_of("console", "json"), "console or json", "Log format."),
-    Setting("preset", _one_of("lan", "wan", "local"), "lan, wan or local", "Failure detection timings."),
+    Setting("log_format", _make_choice_parser("console", "json"), "console or json", "Log format."),
+    Setting("preset", _make_choice_parser("lan", "wan", "local"), "lan, wan or local", "Failure detection timings."),
     Setting("overlay", OverlayMode, "vxlan, host-gw or off", "How packets reach containers on other nodes."),
     Setting("overlay_encryption", Encryption, "wireguard or off", "Encryption between nodes of a new cluster."),
     Setting(

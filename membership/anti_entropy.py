@@ -148,8 +148,8 @@ class AntiEntropy:
         if reason is not None:
             self._effects.append(AnswerExchange(number, Refusal(reason)))
             return
-        self._merge(peer, body, now_s)
-        self._effects.append(AnswerExchange(number, self._state(now_s, *self._tombstones(body))))
+        self._merge_peer_state(peer, body, now_s)
+        self._effects.append(AnswerExchange(number, self._state(now_s, *self._make_sender_tombstones(body))))
 
     asked = received
     """Backward-compatible alias from version 0.2.0."""
@@ -166,7 +166,7 @@ class AntiEntropy:
             if error is None and not any(record.name == self._own_name for record in body.members):
                 error = f"{token.peer} did not accept this member"
             if error is None:
-                self._merge(token.peer, body, now_s, joining=isinstance(token, JoinExchange))
+                self._merge_peer_state(token.peer, body, now_s, joining=isinstance(token, JoinExchange))
         if isinstance(token, JoinExchange):
             if error is None:
                 # If many members join at once, gossip sometimes misses one while the cluster is small.
@@ -197,7 +197,7 @@ class AntiEntropy:
             tuple(self._events.recent(now_s)),
         )
 
-    def _tombstones(self, body: PushPull) -> list[MemberRecord]:
+    def _make_sender_tombstones(self, body: PushPull) -> list[MemberRecord]:
         """Return a dead record for the sender if it was reaped here and its incarnation is not above its floor.
 
         The floor is the last incarnation seen before reaping. Such a sender has lost its stored incarnation. Reporting
@@ -225,16 +225,16 @@ class AntiEntropy:
             if record.name in (peer, self._own_name) and record.state <= MemberState.SUSPECT:
                 known = self._table.get(record.name)
                 if known is not None and known.is_live and record.endpoint != known.endpoint:
-                    return self._conflict(record, known)
+                    return self._report_name_conflict(record, known)
         return None
 
-    def _conflict(self, record: MemberRecord, known: Member) -> str:
+    def _report_name_conflict(self, record: MemberRecord, known: Member) -> str:
         """Report that two live members use the same name, and return the rejection message."""
         self._view.report_conflict(record.name, record.endpoint)
         host, port = record.endpoint if record.name == self._own_name else known.endpoint
         return f"the name {record.name} belongs to the live member at {host}:{port}"
 
-    def _merge(self, peer: str, body: PushPull, now_s: float, *, joining: bool = False) -> None:
+    def _merge_peer_state(self, peer: str, body: PushPull, now_s: float, *, joining: bool = False) -> None:
         for record in body.members:
             self._merge_record(peer, record, now_s)
         for vitals in body.vitals:

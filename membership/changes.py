@@ -16,7 +16,7 @@ import trio
 from membership.effects import Change, MemberChanged, MemberConflict, MemberReaped, UserEventHeard, VitalsChanged
 
 
-def _subject(change: Change) -> tuple[str, str]:
+def _coalescing_key(change: Change) -> tuple[str, str]:
     match change:
         case MemberChanged(member=member):
             return ("member", member.name)
@@ -61,7 +61,7 @@ class Subscription:
 
     def put(self, change: Change) -> None:
         """Queue a change, replacing any pending change of the same kind about the same member."""
-        subject = _subject(change)
+        subject = _coalescing_key(change)
         waiting = self._pending.pop(subject, None)
         if isinstance(waiting, MemberChanged) and isinstance(change, MemberChanged):
             # The subscriber has not seen the state between the two changes.

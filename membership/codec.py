@@ -41,14 +41,14 @@ class _Envelope(msgspec.Struct, frozen=True, array_like=True):
     messages: list[msgspec.Raw]
 
 
-class _Versions(msgspec.Struct, frozen=True, array_like=True):
+class _VersionHeader(msgspec.Struct, frozen=True, array_like=True):
     """The leading fields of a `Packet`, which every protocol version can decode."""
 
     lowest_version: Version
     highest_version: Version
 
 
-_versions_decoder = msgspec.msgpack.Decoder(_Versions)
+_versions_decoder = msgspec.msgpack.Decoder(_VersionHeader)
 
 
 def encode_message(message: Message) -> bytes:

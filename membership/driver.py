@@ -144,7 +144,7 @@ class Membership:
                     self._handle(early)
                 nursery.start_soon(self._send_packets)
                 nursery.start_soon(self._receive_packets)
-                nursery.start_soon(self._timers.run, self._fire, self._drain_packets)
+                nursery.start_soon(self._timers.run, self._on_timer_fired, self._drain_packets)
                 task_status.started()
                 await trio.sleep_forever()
             finally:
@@ -264,7 +264,7 @@ class Membership:
         self._exchanges_served += 1
         number = self._exchanges_served
         self._handle(ExchangeReceived(number, peer, body))
-        return self._encode(self._answers.pop(number))
+        return self._encode_signed_exchange(self._answers.pop(number))
 
     def health(self) -> Health:
         """Return a snapshot of this member's metrics."""
@@ -281,17 +281,17 @@ class Membership:
         else:
             self._handle(event)
 
-    def _fire(self, timer: Timer) -> None:
+    def _on_timer_fired(self, timer: Timer) -> None:
         self._handle(TimerFired(timer))
 
     def _handle(self, event: Input) -> None:
         for effect in self._swim.handle(event, trio.current_time()):
-            self._perform(effect)
+            self._perform_effect(effect)
 
-    def _perform(self, effect: Effect) -> None:
+    def _perform_effect(self, effect: Effect) -> None:
         match effect:
             case Send():
-                self._queue(effect)
+                self._queue_packet(effect)
             case StartTimer():
                 self._timers.start(effect.timer, effect.delay_s)
             case Exchange():
@@ -310,7 +310,7 @@ class Membership:
             case _:
                 assert_never(effect)
 
-    def _queue(self, effect: Send) -> None:
+    def _queue_packet(self, effect: Send) -> None:
         try:
             self._outgoing.send_nowait(effect)
         except trio.WouldBlock:
@@ -335,7 +335,7 @@ class Membership:
         answer: Input
         try:
             payload = await self._exchange.exchange(
-                question.name, question.kind, self._encode(question.body), timeout_s=question.timeout_s
+                question.name, question.kind, self._encode_signed_exchange(question.body), timeout_s=question.timeout_s
             )
             body = decode_exchange(payload)
             if isinstance(body, Refusal):
@@ -348,7 +348,7 @@ class Membership:
             log.debug("exchange_failed", member=question.name, kind=question.kind, reason=answer.reason)
         self._handle(answer)
 
-    def _encode(self, body: ExchangeBody) -> bytes:
+    def _encode_signed_exchange(self, body: ExchangeBody) -> bytes:
         if isinstance(body, PushPull):
             body = self._key_distribution.sign(body)
         return encode_exchange(body)
@@ -375,7 +375,7 @@ class Membership:
 
     async def _receive_packets(self) -> None:
         while True:
-            self._received(*await self._packets.receive())
+            self._on_datagram(*await self._packets.receive())
 
     def _drain_packets(self) -> None:
         """Handle the packets that arrived while the process was paused."""
@@ -383,9 +383,9 @@ class Membership:
             arrived = self._packets.receive_nowait()
             if arrived is None:
                 return
-            self._received(*arrived)
+            self._on_datagram(*arrived)
 
-    def _received(self, datagram: bytes, source: Address) -> None:
+    def _on_datagram(self, datagram: bytes, source: Address) -> None:
         self._traffic.packets_received += 1
         self._traffic.bytes_received += len(datagram)
         try:

@@ -72,7 +72,7 @@ class EventBoard:
         received = self._received.setdefault(self._own_name, _DedupWindow(epoch))
         event = UserEvent(self._own_name, received.epoch, self._number, name, payload)
         received.add(self._number)
-        self._spread(event, now_s)
+        self._queue_for_gossip(event, now_s)
         self._effects.append(UserEventHeard(event))
 
     say = send
@@ -90,7 +90,7 @@ class EventBoard:
         if received is None or event.epoch > received.epoch:
             received = self._received[event.author] = _DedupWindow(event.epoch)
         if event.epoch == received.epoch and received.add(event.number) and publish:
-            self._spread(event, now_s)
+            self._queue_for_gossip(event, now_s)
             self._effects.append(UserEventHeard(event))
 
     def recent(self, now_s: float) -> Sequence[UserEvent]:
@@ -103,7 +103,7 @@ class EventBoard:
         """Drop the deduplication window of a departed member."""
         self._received.pop(name, None)
 
-    def _spread(self, event: UserEvent, now_s: float) -> None:
+    def _queue_for_gossip(self, event: UserEvent, now_s: float) -> None:
         self._recent[(event.author, event.epoch, event.number)] = (now_s, event)
         if len(self._recent) > RECENT_EVENTS:
             del self._recent[next(iter(self._recent))]

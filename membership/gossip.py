@@ -88,12 +88,12 @@ class Gossip:
         If there is no recipient, rounds stop until new messages are queued.
         """
         has_news = any(self._urgent)
-        has_sent = (has_news or bool(self._vitals)) and self._round(now_s)
+        has_sent = (has_news or bool(self._vitals)) and self._run_round(now_s)
         self._paced = has_news and has_sent
         if self._paced:
-            self._effects.append(StartTimer(GossipTick(), self._pause_s(now_s)))
+            self._effects.append(StartTimer(GossipTick(), self._next_round_delay_s(now_s)))
 
-    def _pause_s(self, now_s: float) -> float:
+    def _next_round_delay_s(self, now_s: float) -> float:
         """Return the delay until the next round: short if updates remain and the burst allowance permits."""
         interval_s = self._config.gossip_interval_s
         earned = (now_s - self._burst_counted_s) / interval_s
@@ -112,12 +112,12 @@ class Gossip:
         if self._vitals and now_s < allowed_s:
             self._effects.append(StartTimer(VitalsTick(), max(allowed_s - now_s, interval_s)))
             return
-        self._vitals_paced = bool(self._vitals) and self._round(now_s)
+        self._vitals_paced = bool(self._vitals) and self._run_round(now_s)
         if self._vitals_paced:
             self._vitals_budget_full_s = max(now_s, self._vitals_budget_full_s) + cost_s
             self._effects.append(StartTimer(VitalsTick(), VITALS_PACE * interval_s))
 
-    def _round(self, now_s: float) -> bool:
+    def _run_round(self, now_s: float) -> bool:
         """Gossip to a few members, including recently dead ones that may be alive. Return False if there are none."""
         dead_since_s = now_s - self._config.gossip_to_dead_s
         chosen: set[str] = set()

@@ -41,7 +41,7 @@ class _Probe(msgspec.Struct):
     nacked_by: set[str] = msgspec.field(default_factory=set)
 
 
-class _Relay(msgspec.Struct):
+class _RelayedPing(msgspec.Struct):
     """A ping that this member sent on behalf of another member (an indirect probe)."""
 
     requester: str
@@ -81,13 +81,13 @@ class FailureDetector:
         # Random, so that an ack from before a restart does not match a later probe.
         self._sequence = rng.randrange(2**32)
         self._probe: _Probe | None = None
-        self._relays: dict[int, _Relay] = {}
+        self._relays: dict[int, _RelayedPing] = {}
 
     def next_period(self, now_s: float) -> None:
         """Finish the current probe, suspecting its target if there was no ack, and start the next period."""
-        self._conclude(now_s)
+        self._finish_probe(now_s)
         self._start(ProbePeriod(), self._awareness.stretch(self._config.probe_interval_s))
-        name = self.order.next(self._is_target)
+        name = self.order.next(self._is_probe_candidate)
         if name is None:
             return
         target = self._table.members[name]
@@ -144,7 +144,7 @@ class FailureDetector:
     def asked_to_ping(self, request: PingRequest, source: Address, sender: str) -> None:
         """Handle a `PingRequest` by pinging its target on the requester's behalf."""
         sequence = self._next_sequence()
-        self._relays[sequence] = _Relay(sender, source, request.sequence)
+        self._relays[sequence] = _RelayedPing(sender, source, request.sequence)
         self._writer.send((request.host, request.port), request.target, Ping(sequence, request.target))
         self._start(RelayNack(sequence), self._config.probe_timeout_s * self._config.nack_fraction)
         self._start(RelayExpiry(sequence), self._config.probe_interval_s * self._config.awareness_max)
@@ -178,19 +178,19 @@ class FailureDetector:
         probe = self._waiting(nack.sequence)
         if probe is not None:
             probe.nacked_by.add(sender)
-            self._conclude_early(probe, now_s)
+            self._finish_probe_if_all_nacked(probe, now_s)
 
     def verdict_due(self, timer: ProbeVerdict, now_s: float) -> None:
         """End the probe early if its timeout is over and all helpers have sent nacks."""
         probe = self._waiting(timer.sequence)
         if probe is not None:
-            self._conclude_early(probe, now_s)
+            self._finish_probe_if_all_nacked(probe, now_s)
 
-    def _conclude_early(self, probe: _Probe, now_s: float) -> None:
+    def _finish_probe_if_all_nacked(self, probe: _Probe, now_s: float) -> None:
         """Suspect the target before the period ends if all helpers sent nacks, as no new evidence can arrive."""
         unanimous = 0 < probe.nacks_expected <= len(probe.nacked_by)
         if unanimous and now_s >= probe.verdict_s and self._config.early_probe_share < 1:
-            self._conclude(now_s)
+            self._finish_probe(now_s)
 
     def stream_acked(self, token: ProbeExchange) -> None:
         """Record that the target responded over the stream.
@@ -202,7 +202,7 @@ class FailureDetector:
             probe.acked = True
             self._counters.fallback_acks += 1
 
-    def _conclude(self, now_s: float) -> None:
+    def _finish_probe(self, now_s: float) -> None:
         probe, self._probe = self._probe, None
         if probe is None or probe.acked:
             return
@@ -213,7 +213,7 @@ class FailureDetector:
             self._awareness.adjust(+1)
         self._suspect(Suspect(probe.target.name, probe.target.incarnation, self._own_name), now_s)
 
-    def _is_target(self, name: str) -> bool:
+    def _is_probe_candidate(self, name: str) -> bool:
         return name != self._own_name and self._table.members[name].is_live
 
     def _waiting(self, sequence: int) -> _Probe | None:

@@ -213,7 +213,7 @@ class Swim:
                 check_event(event.name, event.payload)
                 self.events.send(event.name, event.payload, now_s)
             case ExchangeReceived():
-                self._exchange_received(event, now_s)
+                self._handle_exchange_request(event, now_s)
             case ExchangeAnswered():
                 self._handle_exchange_response(event.token, event.body, now_s)
             case ExchangeFailed():
@@ -221,7 +221,7 @@ class Swim:
                     self._anti_entropy.failed(event.token, event.reason)
             case _:
                 assert_never(event)
-        return self._finish()
+        return self._collect_effects()
 
     def _start(self, now_s: float) -> None:
         """Add this member to its own table and start the periodic timers.
@@ -303,7 +303,7 @@ class Swim:
             case _:
                 assert_never(timer)
 
-    def _exchange_received(self, event: ExchangeReceived, now_s: float) -> None:
+    def _handle_exchange_request(self, event: ExchangeReceived, now_s: float) -> None:
         body: ExchangeBody
         match event.body:
             case PushPull() as state:
@@ -325,7 +325,7 @@ class Swim:
         elif isinstance(body, StreamAck):
             self._detector.stream_acked(token)
 
-    def _finish(self) -> list[Effect]:
+    def _collect_effects(self) -> list[Effect]:
         """Propagate member additions and removals to the components, and return the collected effects."""
         for effect in self._effects:
             match effect:

@@ -58,20 +58,20 @@ class View:
 
     def enter(self, own: Alive, now_s: float) -> None:
         """Add this member to its own table. Call this first."""
-        self._reserve(own.incarnation)
-        self._accept(own, now_s)
+        self._reserve_incarnations(own.incarnation)
+        self._accept_alive_claim(own, now_s)
 
     def hear(self, claim: News, now_s: float) -> None:
         """Apply one claim if it overrides what is known."""
         match claim:
             case Alive():
-                self._hear_alive(claim, now_s)
+                self._apply_alive_claim(claim, now_s)
             case Suspect():
-                self._hear_suspect(claim, now_s)
+                self._apply_suspect_claim(claim, now_s)
             case Dead():
-                self._hear_dead_or_left(claim, MemberState.DEAD, now_s)
+                self._apply_dead_or_left_claim(claim, MemberState.DEAD, now_s)
             case Left():
-                self._hear_dead_or_left(claim, MemberState.LEFT, now_s)
+                self._apply_dead_or_left_claim(claim, MemberState.LEFT, now_s)
 
     def set_meta(self, meta: bytes, now_s: float) -> None:
         """Announce new metadata under the next incarnation."""
@@ -83,7 +83,7 @@ class View:
             self.leaving = True
             claim = Left(self._own_name, self.own.incarnation)
             self._set_state(self.own, claim.incarnation, MemberState.LEFT, now_s)
-            self._spread(claim)
+            self._queue_for_gossip(claim)
 
     def suspicion_over(self, timer: SuspicionTimeout, now_s: float) -> None:
         """Declare a suspect dead. Ignores the timer if the suspicion was refuted, or if its deadline has moved."""
@@ -101,14 +101,14 @@ class View:
         self._counters.conflicts += 1
         self._effects.append(MemberConflict(name, self._table.members[name].endpoint, claimed))
 
-    def _hear_alive(self, claim: Alive, now_s: float) -> None:
+    def _apply_alive_claim(self, claim: Alive, now_s: float) -> None:
         if claim.name == self._own_name:
-            self._hear_own_alive(claim, now_s)
+            self._apply_own_alive_claim(claim, now_s)
             return
         known = self._table.get(claim.name)
         if known is None:
             if self._table.above_floor(claim.name, claim.incarnation):
-                self._accept(claim, now_s)
+                self._accept_alive_claim(claim, now_s)
             return
         moved = claim.endpoint != known.endpoint
         if moved and known.is_live:
@@ -116,12 +116,12 @@ class View:
             if claim.incarnation >= known.incarnation:
                 self.report_conflict(claim.name, claim.endpoint)
         elif overrides(claim.incarnation, MemberState.ALIVE, known):
-            self._accept(claim, now_s)
+            self._accept_alive_claim(claim, now_s)
         elif not moved and claim.incarnation > known.meta_incarnation:
             # The suspicion or death of this incarnation arrived before its meta.
             self._put(msgspec.structs.replace(known, meta=claim.meta, meta_incarnation=claim.incarnation), known.state)
 
-    def _hear_own_alive(self, claim: Alive, now_s: float) -> None:
+    def _apply_own_alive_claim(self, claim: Alive, now_s: float) -> None:
         own = self.own
         if claim.endpoint != own.endpoint:
             if claim.incarnation >= own.incarnation:
@@ -130,9 +130,9 @@ class View:
             # The claim dates from before this member lost its stored incarnation, so announce a higher one.
             self._refute(claim.incarnation, now_s)
 
-    def _hear_suspect(self, claim: Suspect, now_s: float) -> None:
+    def _apply_suspect_claim(self, claim: Suspect, now_s: float) -> None:
         if claim.name == self._own_name:
-            self._hear_accusation(claim.incarnation, now_s)
+            self._refute_current_accusation(claim.incarnation, now_s)
             return
         known = self._table.get(claim.name)
         if known is None:
@@ -141,11 +141,11 @@ class View:
             suspicion = self._suspicions[claim.name]
             if suspicion.confirm(claim.accuser):
                 self._start_suspicion_timer(claim.name, suspicion, now_s)
-                self._spread(claim)
+                self._queue_for_gossip(claim)
         elif overrides(claim.incarnation, MemberState.SUSPECT, known):
-            self._suspect(claim, known, now_s)
+            self._start_suspicion(claim, known, now_s)
 
-    def _suspect(self, claim: Suspect, known: Member, now_s: float) -> None:
+    def _start_suspicion(self, claim: Suspect, known: Member, now_s: float) -> None:
         """Start a suspicion. It replaces one of an older incarnation, whose timer is then ignored."""
         self._counters.suspicions += 1
         self._set_state(known, claim.incarnation, MemberState.SUSPECT, now_s)
@@ -158,20 +158,20 @@ class View:
         )
         self._suspicions[claim.name] = suspicion
         self._start_suspicion_timer(claim.name, suspicion, now_s)
-        self._spread(claim)
+        self._queue_for_gossip(claim)
 
-    def _hear_dead_or_left(self, claim: Dead | Left, state: MemberState, now_s: float) -> None:
+    def _apply_dead_or_left_claim(self, claim: Dead | Left, state: MemberState, now_s: float) -> None:
         if claim.name == self._own_name:
-            self._hear_accusation(claim.incarnation, now_s)
+            self._refute_current_accusation(claim.incarnation, now_s)
             return
         known = self._table.get(claim.name)
         if known is None:
             self._table.raise_floor(claim.name, claim.incarnation)
         elif overrides(claim.incarnation, state, known):
             self._set_state(known, claim.incarnation, state, now_s)
-            self._spread(claim)
+            self._queue_for_gossip(claim)
 
-    def _hear_accusation(self, incarnation: int, now_s: float) -> None:
+    def _refute_current_accusation(self, incarnation: int, now_s: float) -> None:
         if not self.leaving and incarnation >= self.own.incarnation:
             self._awareness.adjust(+1)
             self._refute(incarnation, now_s)
@@ -183,15 +183,15 @@ class View:
 
     def _announce(self, incarnation: int, meta: bytes, now_s: float) -> None:
         own = self.own
-        self._reserve(incarnation)
-        self._accept(Alive(own.name, own.address, own.port, incarnation, meta), now_s)
+        self._reserve_incarnations(incarnation)
+        self._accept_alive_claim(Alive(own.name, own.address, own.port, incarnation, meta), now_s)
 
-    def _reserve(self, incarnation: int) -> None:
+    def _reserve_incarnations(self, incarnation: int) -> None:
         if incarnation + INCARNATION_BLOCK // 2 > self._reserved:
             self._reserved = incarnation + INCARNATION_BLOCK
             self._effects.append(ReserveIncarnations(self._reserved))
 
-    def _accept(self, claim: Alive, now_s: float) -> None:
+    def _accept_alive_claim(self, claim: Alive, now_s: float) -> None:
         known = self._table.get(claim.name)
         was_alive = known is not None and known.state is MemberState.ALIVE
         member = Member(
@@ -207,7 +207,7 @@ class View:
         if self._suspicions.pop(claim.name, None) is not None:
             self._counters.suspicions_refuted += 1
         self._put(member, None if known is None else known.state)
-        self._spread(claim)
+        self._queue_for_gossip(claim)
 
     def _set_state(self, known: Member, incarnation: int, state: MemberState, now_s: float) -> None:
         self._suspicions.pop(known.name, None)
@@ -219,7 +219,7 @@ class View:
         self._table.put(member)
         self._effects.append(MemberChanged(member, previous))
 
-    def _spread(self, claim: News) -> None:
+    def _queue_for_gossip(self, claim: News) -> None:
         self._news.put(claim.name, encode_message(claim))
 
     def _start_suspicion_timer(self, name: str, suspicion: Suspicion, now_s: float) -> None:

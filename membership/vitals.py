@@ -29,7 +29,7 @@ class VitalsBoard:
         """Announce this member's vitals."""
         self._number += 1
         epoch = self._table.members[self._own_name].incarnation
-        self._accept(Vitals(self._own_name, epoch, self._number, data))
+        self._store_and_gossip(Vitals(self._own_name, epoch, self._number, data))
 
     def hear(self, vitals: Vitals) -> None:
         """Store and forward another known member's vitals, if they are newer than the stored ones."""
@@ -37,7 +37,7 @@ class VitalsBoard:
             return
         known = self.newest.get(vitals.name)
         if known is None or vitals.version > known.version:
-            self._accept(vitals)
+            self._store_and_gossip(vitals)
 
     def forget(self, name: str) -> None:
         """Drop the vitals of a reaped member."""
@@ -45,7 +45,7 @@ class VitalsBoard:
         self.data.pop(name, None)
         self._queue.drop(name)
 
-    def _accept(self, vitals: Vitals) -> None:
+    def _store_and_gossip(self, vitals: Vitals) -> None:
         self.newest[vitals.name] = vitals
         self.data[vitals.name] = vitals.data
         self._queue.put(vitals.name, encode_message(vitals))

@@ -23,7 +23,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.apps.awaited_ports import find_awaited_ports
-from consensus.queries.apps.dependencies import must_complete
+from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.apps.expected_ports import find_expected_ports
 from consensus.queries.apps.hostnames import find_hostname
 from consensus.queries.apps.singletons import needs_listener_check
@@ -41,15 +41,15 @@ from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
 from runtime.logs.retained_logs import RetainedLogs
-from runtime.network.overlay.attachment import Admit, Attach, admit_all, default_network
+from runtime.network.overlay.attachment import Admit, Attach, admit_all, attach_default_network
 from runtime.node.conditions import NodeConditions
 from runtime.supervision.error_boundary import UnitErrorBoundary
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 from runtime.tasks.dependents import wait_for_dependents
 from runtime.tasks.driver import TaskDriver
 from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls
-from runtime.tasks.inputs import ContainerListed, Desired, Fenced, Permitted, TransferChanged, Unassigned
+from runtime.tasks.inputs import AllowedActions, ContainerListed, Fenced, TaskAssigned, TransferChanged, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.port_names import resolve_port_names
 from runtime.tasks.service_links import make_service_links
@@ -107,7 +107,7 @@ class Agent:
         caught_up: Callable[[], Awaitable[None]],
         config: AgentConfig | None = None,
         now_s: Callable[[], float] = time.time,
-        attach: Attach = default_network,
+        attach: Attach = attach_default_network,
         admit: Admit = admit_all,
         facts: NodeFacts | None = None,
         kept_logs: RetainedLogs | None = None,
@@ -147,7 +147,7 @@ class Agent:
             node_id=node_id,
             state=lambda: fsm.state,
             proposer=proposer,
-            mounts=self._mounts,
+            mounts=self._list_task_volumes,
             unseal=unseal,
             urls=urls,
             pool=pool,
@@ -157,7 +157,11 @@ class Agent:
             engine, self.volumes, fsm, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers
         )
         self.scratch = ScratchController(
-            engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
+            engine,
+            cluster_id=cluster_id,
+            node_id=node_id,
+            is_here=self._is_task_on_this_node,
+            is_adopted=self._anonymous.is_adopted,
         )
         self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
         self.layers = LayerScanner(engine, self.container)
@@ -182,7 +186,7 @@ class Agent:
             kept_logs=kept_logs,
             data=data,
             images=images,
-            find_holding=self._find_holding,
+            find_holding=self._find_allocated_devices,
             find_hostname=self._find_hostname,
             fences=fences,
         )
@@ -199,32 +203,36 @@ class Agent:
         self._dismissed = False
         self._followed = UnitErrorBoundary("container")
 
-    def _mounts(self, task_id: str) -> list[str]:
+    def _list_task_volumes(self, task_id: str) -> list[str]:
         state = self._fsm.state
-        task = state.tasks.get(labels.replica_of(task_id))
+        task = state.tasks.get(labels.get_parent_task_id(task_id))
         return [] if task is None else [mount.name for mount in state.resolve_spec(task).all_volumes]
 
     def _find_hostname(self, task_id: str) -> str | None:
         task = self._fsm.state.tasks.get(task_id)
         return None if task is None else find_hostname(self._fsm.state, task)
 
-    def _find_holding(self, task_id: str) -> Holding | None:
+    def _find_allocated_devices(self, task_id: str) -> Holding | None:
         node = self._fsm.state.nodes.get(self._node_id)
         return None if node is None else node.holdings.get(task_id)
 
     def _containers(self) -> list[ContainerState]:
         return [lifecycle.container for lifecycle in self._tasks or () if lifecycle.container is not None]
 
-    def _is_here(self, task_id: str) -> bool:
+    def _is_task_on_this_node(self, task_id: str) -> bool:
         """Return whether the task is assigned to this node or has a container here."""
         task = self._fsm.state.tasks.get(task_id)
         return (task is not None and task.node_id == self._node_id) or (
             self._tasks is not None and task_id in self._tasks
         )
 
-    def _is_contested(self, task_id: str, other_id: str) -> bool | None:
+    def _have_write_conflict(self, task_id: str, other_id: str) -> bool | None:
         """Return whether the two tasks must not write to their volumes concurrently, or None if either is unknown."""
-        state, task_id, other_id = self._fsm.state, labels.replica_of(task_id), labels.replica_of(other_id)
+        state, task_id, other_id = (
+            self._fsm.state,
+            labels.get_parent_task_id(task_id),
+            labels.get_parent_task_id(other_id),
+        )
         if task_id == other_id:
             return False
         task, other = state.tasks.get(task_id), state.tasks.get(other_id)
@@ -282,47 +290,49 @@ class Agent:
         """Stop and remove all containers, because this node is no longer a member of the cluster."""
         self._dismissed, self._changed = True, None
         if self._tasks is not None:
-            self._permit_all(self._tasks)
+            self._allow_starts_and_removals(self._tasks)
 
     def on_fence_change(self, task_id: str, *, is_closed: bool) -> None:
         """Record in a replica's status whether its network fence is closed, so that the kernel drops its packets."""
         if (tasks := self._tasks) is not None:
             for lifecycle in tasks:
-                if labels.replica_of(lifecycle.task_id) == task_id:
-                    tasks.feed_known(lifecycle, Fenced(is_closed))
+                if labels.get_parent_task_id(lifecycle.task_id) == task_id:
+                    tasks.send_if_current(lifecycle, Fenced(is_closed))
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the agent until cancelled. Containers keep running afterwards.
 
         Calls `task_status.started` after the first attempt to list the containers.
         """
-        self._fsm.on_write(self._on_rows_written)
+        self._fsm.add_write_listener(self._on_rows_written)
         try:
             async with trio.open_nursery() as nursery:
-                turns = VolumeWriterLock(self._is_contested)
+                turns = VolumeWriterLock(self._have_write_conflict)
                 tasks = self._tasks = TaskDriver(
                     nursery, self._operations, self._prober, self._reporter, turns, self._wait_before_stop
                 )
                 self._known, self._changed, self._rechecked = {}, None, None
                 if (problem := self._engine_watch.problem) is not None:
                     tasks.on_engine_unreachable(problem)
-                nursery.start_soon(keep_running, "status reports", self._reporter.run)
+                nursery.start_soon(run_with_restarts, "status reports", self._reporter.run)
                 self._reconcile(tasks)
-                await nursery.start(self._engine_watch.run, tasks, partial(self._list_containers, tasks))
+                await nursery.start(self._engine_watch.run, tasks, partial(self._sync_container_listing, tasks))
                 nursery.start_soon(self._follow_replica, tasks)
-                nursery.start_soon(self._permit, tasks)
-                nursery.start_soon(keep_running, "listing of containers", partial(self._resync, tasks))
-                nursery.start_soon(keep_running, "copies of volumes", self._clean_volumes)
+                nursery.start_soon(self._enable_after_catch_up, tasks)
+                nursery.start_soon(
+                    run_with_restarts, "listing of containers", partial(self._relist_periodically, tasks)
+                )
+                nursery.start_soon(run_with_restarts, "copies of volumes", self._clean_volumes)
                 if self._data is not None:
                     follow = partial(self._data.follow, self._node_id, self._caught_up, self.container)
-                    nursery.start_soon(keep_running, "secrets and configs", follow)
-                nursery.start_soon(keep_running, "removal of scratch directories", self._clean_scratch)
-                nursery.start_soon(keep_running, "adoption of volumes", self._adopt_volumes)
-                nursery.start_soon(keep_running, "snapshots before hooks and deploys", self._take_snapshots)
+                    nursery.start_soon(run_with_restarts, "secrets and configs", follow)
+                nursery.start_soon(run_with_restarts, "removal of scratch directories", self._clean_scratch)
+                nursery.start_soon(run_with_restarts, "adoption of volumes", self._adopt_volumes)
+                nursery.start_soon(run_with_restarts, "snapshots before hooks and deploys", self._take_snapshots)
                 nursery.start_soon(self.layers.run)
                 task_status.started()
         finally:
-            self._fsm.off_write(self._on_rows_written)
+            self._fsm.remove_write_listener(self._on_rows_written)
 
     async def _follow_replica(self, tasks: TaskDriver) -> None:
         secrets, transfers = self._fsm.state.secrets, self._fsm.state.data_transfers
@@ -335,8 +345,8 @@ class Agent:
                 tasks.retry_pulls()
             before, transfers = transfers, self._fsm.state.data_transfers
             for lifecycle in () if transfers is before else tasks:
-                if labels.replica_of(lifecycle.task_id) in before:
-                    tasks.feed_known(lifecycle, TransferChanged())
+                if labels.get_parent_task_id(lifecycle.task_id) in before:
+                    tasks.send_if_current(lifecycle, TransferChanged())
             await self._fsm.watch.wait_until(lambda: self._has_news)
 
     def _on_rows_written(self, rows: WrittenRows | None) -> None:
@@ -358,14 +368,14 @@ class Agent:
                 # A spec that is changed in place may have different routes.
                 known = map(self._known.get, state.task_ids_by_app.get(key[0], ()))
                 respecified += (task.id for task in known if task is not None and task.revision == key[1])
-            elif table == "services" and _find_check(state, key) != self._service_checks.get(key):
+            elif table == "services" and _find_service_check(state, key) != self._service_checks.get(key):
                 self._has_news = True
                 if self._rechecked is not None:
                     self._rechecked.add(key)
             elif table in _WATCHED_TABLES:
                 self._has_news = True
         if any(table == "volume_groups" for table, _ in rows):
-            respecified += filter(self._mounts, self._known)
+            respecified += filter(self._list_task_volumes, self._known)
         if self._changed is not None:
             self._changed.update(dict.fromkeys((*changed, *respecified)))
             self._respecified.update(respecified)
@@ -381,16 +391,16 @@ class Agent:
             changed = dict.fromkeys((*self._known, *(task.id for task in state.list_node_tasks(self._node_id))))
         for task_id in {**changed, **dict.fromkeys(self._followed.failed)}:
             with self._followed.guard(task_id):
-                self._follow_task(tasks, state, task_id, check_changed=checks_changed)
+                self._reconcile_task(tasks, state, task_id, check_changed=checks_changed)
 
-    def _follow_task(self, tasks: TaskDriver, state: State, task_id: str, *, check_changed: bool) -> None:
+    def _reconcile_task(self, tasks: TaskDriver, state: State, task_id: str, *, check_changed: bool) -> None:
         known, task = self._known.get(task_id), state.tasks.get(task_id)
         if task is not None and task.node_id == self._node_id and not self._dismissed:
             if check_changed or task is not known or task_id in self._respecified:
                 self._respecified.discard(task_id)
-                spec, checks = resolve_port_names(state.resolve_spec(task)), self._checks_of(state, task)
+                spec, checks = resolve_port_names(state.resolve_spec(task)), self._get_service_checks(state, task)
                 app = state.apps.get(task.app)
-                desired = Desired(
+                desired = TaskAssigned(
                     task,
                     spec,
                     checks,
@@ -398,7 +408,7 @@ class Agent:
                     awaited_ports=find_awaited_ports(state, task),
                     has_mirrors=_may_have_mirrors(state, task),
                     reports_listening=needs_listener_check(state, task),
-                    must_complete=app is not None and must_complete(state, app),
+                    must_complete=app is not None and is_completion_awaited(state, app),
                     expected_ports=find_expected_ports(state, task),
                 )
                 self._known[task_id] = task
@@ -413,15 +423,15 @@ class Agent:
         """Record the health checks of all services, and return whether any has changed."""
         names = {*state.services, *self._service_checks} if self._rechecked is None else self._rechecked
         self._rechecked = set()
-        changed = [name for name in names if _find_check(state, name) != self._service_checks.get(name)]
+        changed = [name for name in names if _find_service_check(state, name) != self._service_checks.get(name)]
         for name in changed:
-            if (check := _find_check(state, name)) is None:
+            if (check := _find_service_check(state, name)) is None:
                 del self._service_checks[name]
             else:
                 self._service_checks[name] = check
         return bool(changed)
 
-    def _checks_of(self, state: State, task: Task) -> dict[str, ServiceCheck]:
+    def _get_service_checks(self, state: State, task: Task) -> dict[str, ServiceCheck]:
         """Return the health checks of the app's services by name, with "" for the app's own service."""
         app = state.apps.get(task.app)
         if app is None or not self._service_checks:
@@ -429,36 +439,36 @@ class Agent:
         checks = {name: self._service_checks.get(name) for name in app.service_names}
         return {"" if name == app.service_name else name: check for name, check in checks.items() if check is not None}
 
-    async def _permit(self, tasks: TaskDriver) -> None:
+    async def _enable_after_catch_up(self, tasks: TaskDriver) -> None:
         if self._dismissed:
-            self._permit_all(tasks)
+            self._allow_starts_and_removals(tasks)
             return
         with trio.move_on_after(self._config.offline_start_after_s):
             await self._caught_up()
-            self._permit_all(tasks)
+            self._allow_starts_and_removals(tasks)
             return
         log.warning("starting_without_leader", after_s=self._config.offline_start_after_s)
-        tasks.permit(Permitted(start=True, remove=False))
+        tasks.set_allowed_actions(AllowedActions(start=True, remove=False))
         await self._caught_up()
-        self._permit_all(tasks)
+        self._allow_starts_and_removals(tasks)
 
-    def _permit_all(self, tasks: TaskDriver) -> None:
+    def _allow_starts_and_removals(self, tasks: TaskDriver) -> None:
         # Feed the latest state first. Otherwise the containers of tasks that have just arrived would be removed.
         self._reconcile(tasks)
-        tasks.permit(Permitted(start=True, remove=True))
+        tasks.set_allowed_actions(AllowedActions(start=True, remove=True))
 
     # -- the engine's containers
 
-    async def _resync(self, tasks: TaskDriver) -> None:
+    async def _relist_periodically(self, tasks: TaskDriver) -> None:
         while True:
             await trio.sleep(self._config.resync_s)
             seen = [lifecycle.container for lifecycle in tasks if lifecycle.container is not None]
             try:
-                await self._list_containers(tasks, seen)
+                await self._sync_container_listing(tasks, seen)
             except EngineError as error:
                 log.info("resync_failed", reason=str(error))
 
-    async def _list_containers(self, tasks: TaskDriver, seen: Sequence[ContainerState] = ()) -> None:
+    async def _sync_container_listing(self, tasks: TaskDriver, seen: Sequence[ContainerState] = ()) -> None:
         before = {lifecycle.task_id: lifecycle.operations for lifecycle in tasks if lifecycle.idle}
         listed = await self._engine.list(self._own, seen=seen)
         containers = {state.labels[labels.TASK]: state for state in listed if labels.TASK in state.labels}
@@ -467,14 +477,14 @@ class Agent:
         # Handle the containers of unknown tasks first, because other tasks may have to wait for them to stop.
         for task_id, container in containers.items():
             # A lifecycle that has not yet received its task would remove the container.
-            if task_id not in tasks and task_id not in before and labels.replica_of(task_id) not in unread:
+            if task_id not in tasks and task_id not in before and labels.get_parent_task_id(task_id) not in unread:
                 tasks.feed(task_id, ContainerListed(container))
         for number, lifecycle in enumerate(tasks, 1):
             if number % _FEEDS_PER_STEP == 0:
                 await trio.lowlevel.checkpoint()
             # Skip lifecycles that began an operation since the listing began: the listing may be older than its result.
             if lifecycle.idle and lifecycle.operations == before.get(lifecycle.task_id, 0):
-                tasks.feed_known(lifecycle, ContainerListed(containers.get(lifecycle.task_id)))
+                tasks.send_if_current(lifecycle, ContainerListed(containers.get(lifecycle.task_id)))
         tasks.listed()
 
     async def _clean_volumes(self) -> None:
@@ -514,6 +524,6 @@ def _may_have_mirrors(state: State, task: Task) -> bool:
     return any(each.copies > 1 for each in policies) or any(group.mirrors for group in list_task_groups(state, task))
 
 
-def _find_check(state: State, service: str) -> ServiceCheck | None:
+def _find_service_check(state: State, service: str) -> ServiceCheck | None:
     row = state.services.get(service)
     return None if row is None else row.health_check

@@ -62,7 +62,7 @@ class EngineWatch:
                 await self._engine.ping()
                 async with self._engine.events(self._own) as events:
                     await list_containers()
-                    self._on_response(tasks)
+                    self._on_engine_reachable(tasks)
                     backoff.reset()
                     if first:
                         first = False
@@ -76,7 +76,7 @@ class EngineWatch:
                 first = False
                 task_status.started()
             if self.problem is not None:
-                _feed_exits(tasks, self._engine)
+                _report_exited_containers(tasks, self._engine)
             await trio.sleep(backoff.next_s())
 
     async def _follow_events(self, tasks: TaskDriver, events: AsyncIterator[EngineEvent]) -> None:
@@ -105,7 +105,7 @@ class EngineWatch:
             nursery.start_soon(check)
             try:
                 async for event in events:
-                    _feed_event(tasks, event)
+                    _forward_engine_event(tasks, event)
                     # Hundreds of events may be queued, and processing them must not block the event loop.
                     await trio.lowlevel.checkpoint()
             except EngineError as error:
@@ -125,7 +125,7 @@ class EngineWatch:
                 return
         self._on_failure(tasks, error)
 
-    def _on_response(self, tasks: TaskDriver) -> None:
+    def _on_engine_reachable(self, tasks: TaskDriver) -> None:
         if self.problem is not None:
             log.info("engine_answers_again")
             self.problem = None
@@ -140,15 +140,15 @@ class EngineWatch:
         self._conditions.set(ConditionKind.ENGINE_UNAVAILABLE, str(error))
 
 
-def _feed_exits(tasks: TaskDriver, engine: Engine) -> None:
+def _report_exited_containers(tasks: TaskDriver, engine: Engine) -> None:
     """Detect containers that have exited while the engine is unresponsive, so that they stop getting requests."""
     for lifecycle in tasks:
         container = lifecycle.container
         if container is not None and container.status == "running" and engine.has_ended(container):
-            tasks.feed_known(lifecycle, ProcessExited())
+            tasks.send_if_current(lifecycle, ProcessExited())
 
 
-def _feed_event(tasks: TaskDriver, event: EngineEvent) -> None:
+def _forward_engine_event(tasks: TaskDriver, event: EngineEvent) -> None:
     task_id = event.labels.get(labels.TASK)
     if task_id is not None and task_id in tasks:
         tasks.feed(task_id, ContainerEvent(event.engine_id, event.action))

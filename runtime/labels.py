@@ -55,7 +55,7 @@ def side_container_id(task_id: str, name: str) -> str:
     return f"{task_id}{_SIDE_SEPARATOR}{name}"
 
 
-def replica_of(task_id: str) -> str:
+def get_parent_task_id(task_id: str) -> str:
     """Return the id of the task that a container id belongs to. For the main container, this is `task_id` itself."""
     return task_id.partition(_SIDE_SEPARATOR)[0]
 

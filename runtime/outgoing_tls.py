@@ -28,7 +28,7 @@ PRIVATE_CAS: ContextVar[PrivateCas | None] = ContextVar("private_cas", default=N
 """A node sets this before it starts its components, whose tasks and threads inherit it."""
 
 
-def _read_private() -> str:
+def _read_private_cas() -> str:
     return "" if (private := PRIVATE_CAS.get()) is None else private.read()
 
 
@@ -41,7 +41,7 @@ def make_client_context() -> ssl.SSLContext:
     """
     context = ssl.create_default_context()
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-    if private := _read_private():
+    if private := _read_private_cas():
         context.load_verify_locations(cadata=private)
     return context
 
@@ -71,7 +71,7 @@ def provide_ca_file(usual: str | None) -> str | None:
     This is for programs that accept only one CA file. `usual` is the file that the program would otherwise use, or None
     for the system's. Raises OSError.
     """
-    settings, private = PRIVATE_CAS.get(), _read_private()
+    settings, private = PRIVATE_CAS.get(), _read_private_cas()
     if settings is None or not private:
         return usual
     public = usual or ssl.get_default_verify_paths().cafile or _find_system_bundle()

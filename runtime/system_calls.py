@@ -23,12 +23,12 @@ def open_pidfd(pid: int) -> int:
     Raises:
         ProcessLookupError: there is no such process.
     """
-    return _check(load_libc().syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0)))
+    return _raise_on_errno(load_libc().syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0)))
 
 
 def create_memory_file(name: str) -> int:
     """Return the descriptor of a new, empty file in memory, by memfd_create(2). The caller closes it."""
-    return _check(load_libc().memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+    return _raise_on_errno(load_libc().memfd_create(os.fsencode(name), _MFD_CLOEXEC))
 
 
 @cache
@@ -40,7 +40,7 @@ def load_libc() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 
 
-def _check(result: int) -> int:
+def _raise_on_errno(result: int) -> int:
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

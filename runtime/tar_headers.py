@@ -16,7 +16,7 @@ _EXTENDED = (
 )
 
 
-class BoundedMember(tarfile.TarInfo):
+class SizeLimitedTarInfo(tarfile.TarInfo):
     """A `TarInfo` for ``tarfile.open(tarinfo=...)`` that raises ReadError for oversized extended headers.
 
     tarfile reads such a header entirely into memory, and a compressed archive of a few MB can contain gigabytes of

@@ -33,13 +33,13 @@ _CONNECT_TIMEOUT_S = 10.0
 
 def is_allowed_address(address: Address, own: Collection[Address], allowed: Iterable[Network]) -> bool:
     """Return whether a user's URL may resolve to `address`. `own` holds this machine's interface addresses."""
-    address = _unmapped(address)
+    address = _unmap_ipv4(address)
     if any(address in network for network in allowed):
         return True
     return not (address.is_loopback or address.is_link_local or address.is_unspecified or address in own)
 
 
-def _unmapped(address: Address) -> Address:
+def _unmap_ipv4(address: Address) -> Address:
     return getattr(address, "ipv4_mapped", None) or address
 
 
@@ -80,7 +80,7 @@ class UserUrls:
         if ca_file:
             await trio.to_thread.run_sync(context.load_verify_locations, ca_file)
         async with httpx2.AsyncClient(
-            transport=_Transport(self, context),
+            transport=_CheckedAddressTransport(self, context),
             timeout=httpx2.Timeout(timeout_s, connect=min(timeout_s, _CONNECT_TIMEOUT_S)),
             follow_redirects=follow_redirects,
         ) as client:
@@ -101,7 +101,7 @@ class UserUrls:
             raise OSError("this is not a valid host name") from None
         addresses = list(dict.fromkeys(ipaddress.ip_address(item[4][0]) for item in found))
         of_machine, own = own_addresses(), set[Address]()
-        for each in map(_unmapped, addresses):
+        for each in map(_unmap_ipv4, addresses):
             to_apps = port is not None and self._leads_to_apps(port, each.version == 6)
             is_of_cluster = cluster is not None and is_node_address(cluster, str(each), at_port_of_apps=to_apps)
             if is_of_cluster or (each in of_machine and not to_apps):
@@ -116,7 +116,7 @@ class UserUrls:
         return usable
 
 
-class _Transport(httpx2.AsyncBaseTransport):
+class _CheckedAddressTransport(httpx2.AsyncBaseTransport):
     """An HTTP transport that connects only to the addresses that were checked, which prevents DNS rebinding.
 
     Connections are pooled by host name, because two hosts with the same address may have different certificates.

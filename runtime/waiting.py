@@ -21,7 +21,7 @@ async def wait_first(*waits: Callable[[], Awaitable[None]]) -> None:
 
 
 @asynccontextmanager
-async def open_plain_nursery() -> AsyncIterator[trio.Nursery]:
+async def open_first_error_nursery() -> AsyncIterator[trio.Nursery]:
     """Open a nursery that raises its first error directly, rather than in an exception group.
 
     Use it for tasks that together form a single operation.
@@ -42,6 +42,6 @@ async def open_plain_nursery() -> AsyncIterator[trio.Nursery]:
 
 async def wait_all(*steps: Callable[[], Awaitable[object]]) -> None:
     """Run the steps concurrently. The first error cancels the others and is raised."""
-    async with open_plain_nursery() as nursery:
+    async with open_first_error_nursery() as nursery:
         for step in steps:
             nursery.start_soon(step)

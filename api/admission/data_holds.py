@@ -9,18 +9,18 @@ from __future__ import annotations
 
 from api.http.errors import Conflict
 from consensus.apply import apply_command
-from consensus.apply.data_pins import newest_versions
+from consensus.apply.data_pins import find_newest_versions
 from consensus.apply.draft import Draft
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.commands import AnyCommand
 from consensus.log.entry import CommandId
 from consensus.log.features import DATA_HOLDS
 from consensus.outcomes import Refusal
-from consensus.queries.volumes.data_holds import explain_hold, list_held_apps, list_held_tasks
+from consensus.queries.volumes.data_holds import explain_data_hold, list_held_apps, list_held_tasks
 from consensus.store.state import State
 
 
-def admit_holds(state: State, reach: NamespaceScope, command: AnyCommand, now_s: float) -> None:
+def reject_held_app_replacement(state: State, reach: NamespaceScope, command: AnyCommand, now_s: float) -> None:
     """Raise Conflict if `command` stops, restarts, updates or deletes a held app."""
     # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
     if not (held := [key for key in list_held_apps(state) if reach.holds(state.apps[key].spec.namespace)]):
@@ -29,15 +29,15 @@ def admit_holds(state: State, reach: NamespaceScope, command: AnyCommand, now_s:
     if isinstance(apply_command(draft, command), Refusal):
         return
     for key in held:
-        if _is_replaced(state, draft.state, key):
-            raise Conflict(explain_hold(key))
+        if _would_replace_container(state, draft.state, key):
+            raise Conflict(explain_data_hold(key))
 
 
-def _is_replaced(before: State, after: State, key: str) -> bool:
+def _would_replace_container(before: State, after: State, key: str) -> bool:
     old, new = before.apps[key], after.apps.get(key)
     if new is None or new.spec.replicas < old.spec.replicas or new.rollout not in ("", old.rollout):
         return True
-    is_rotated = newest_versions(before, old.spec) != newest_versions(after, old.spec)
+    is_rotated = find_newest_versions(before, old.spec) != find_newest_versions(after, old.spec)
     if is_rotated and before.feature_level < DATA_HOLDS:
         # A leader of the previous release would replace the container to apply the newer version.
         return True

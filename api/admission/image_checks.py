@@ -14,7 +14,7 @@ from api.deps import Deps
 from api.http.errors import SCANNER_RETRY_S, ApiError, Conflict, Unavailable
 from consensus.commands import AnyCommand, Batch
 from consensus.log.features import UNIDENTIFIED_ARCHIVES
-from consensus.model.image_scan import ImageScan, describe_gaps, scan_key
+from consensus.model.image_scan import ImageScan, describe_coverage_gaps, scan_key
 from consensus.model.namespace import Reach
 from consensus.model.security_policy import SecurityPolicy
 from consensus.queries.apps import image_policy
@@ -29,7 +29,7 @@ SCAN_WAIT_S = 20.0
 RETRY_AFTER_S = 5.0
 
 
-async def check(
+async def check_image_policies(
     deps: Deps, state: State, reach: Sequence[Reach | None], command: AnyCommand, *, may_wait: bool = True
 ) -> list[str]:
     """Return the policies' warnings about the command's images. If `may_wait`, first wait for missing scans.
@@ -50,7 +50,7 @@ async def check(
         for part in image_policy.list_introduced_images(state, each)
         if allowed is None or part.namespace in allowed.namespaces
     ]
-    scans = await _scan_missing(deps.scans, state, parts) if may_wait else {}
+    scans = await _scan_unscanned_images(deps.scans, state, parts) if may_wait else {}
     objections = [
         image_policy.describe_violation(image, objection)
         for part in parts
@@ -73,10 +73,12 @@ def _describe_partial_scans(
         for image in part.images:
             scan = scans.get(scan_key(image)) or state.image_scans.get(scan_key(image))
             if is_silent and scan is not None and scan.is_partial:
-                yield from (f"image {image.partition('@')[0]}: {gap}" for gap in describe_gaps(scan))
+                yield from (f"image {image.partition('@')[0]}: {gap}" for gap in describe_coverage_gaps(scan))
 
 
-async def _scan_missing(gateway: ScanGateway, state: State, parts: Iterable[IntroducedImages]) -> dict[str, ImageScan]:
+async def _scan_unscanned_images(
+    gateway: ScanGateway, state: State, parts: Iterable[IntroducedImages]
+) -> dict[str, ImageScan]:
     """Scan the images that lack a complete result where a policy is enforced. Return results by `scan_key`."""
     scans: dict[str, ImageScan] = {}
     problems: dict[str, GatewayError] = {}

@@ -16,15 +16,15 @@ from msgspec import Struct
 
 from consensus import clock
 from consensus.commands import AnyCommand, SetSetting
-from consensus.log.struct_fields import list_fields, may_contain
-from consensus.model.quantity import duration_s, duration_text, memory_bytes, size_text
+from consensus.log.struct_fields import contains_matching_struct, list_fields
+from consensus.model.quantity import duration_s, format_duration, format_size, memory_bytes
 from consensus.model.schedule import next_due_s, schedule_problems
 
 _MINUTE_S, _HOUR_S, _DAY_S, _MIB = 60, 3600, 86400, 1 << 20
 _MAX_WARNINGS = 20
 
 
-class Rule(Struct, frozen=True):
+class SafeRange(Struct, frozen=True):
     """The safe range of a numeric field. Values below `least` or above `most` cause a warning about `effect`.
 
     If `zero_lifts` is true, 0 means no limit and causes no warning.
@@ -37,50 +37,61 @@ class Rule(Struct, frozen=True):
     zero_lifts: bool = False
 
 
-_MEMORY = Rule("size", 4 * _MIB, "the containers are killed for lack of memory as soon as they start", zero_lifts=True)
-_VOLUME = Rule("size", _MIB, "the volume fills up immediately", zero_lifts=True)
+_MEMORY = SafeRange(
+    "size", 4 * _MIB, "the containers are killed for lack of memory as soon as they start", zero_lifts=True
+)
+_VOLUME = SafeRange("size", _MIB, "the volume fills up immediately", zero_lifts=True)
 _QUOTA = "the tenant can start nothing new; null lifts a quota"
-_MAX_LOSS = Rule("duration", 5, "a failover never happens, or loses that much without confirmation", most=_DAY_S)
-_LIFETIME = Rule("duration", 10 * _MINUTE_S, "it stops working almost immediately")
-_TEST_BUDGET = Rule("size", _MIB, "scheduled restore tests read almost nothing, and start no stack", zero_lifts=True)
-_RUNS = Rule("count", 1, "each such run is deleted with its logs as soon as it ends")
+_MAX_LOSS = SafeRange("duration", 5, "a failover never happens, or loses that much without confirmation", most=_DAY_S)
+_LIFETIME = SafeRange("duration", 10 * _MINUTE_S, "it stops working almost immediately")
+_TEST_BUDGET = SafeRange(
+    "size", _MIB, "scheduled restore tests read almost nothing, and start no stack", zero_lifts=True
+)
+_RUNS = SafeRange("count", 1, "each such run is deleted with its logs as soon as it ends")
 _CONTAINERS = ("AppSpec", "JobSpec", "SideContainer")
 _POLICIES = ("PolicyRequest", "CreateBody", "VolumeChangeBody")
-RULES: Mapping[tuple[str, str], Rule] = {
-    ("Retention", "age"): Rule("duration", _HOUR_S, "each backup deletes all earlier ones but the newest three"),
-    ("Retention", "count"): Rule("count", 2, "each backup deletes the one before, also if the data is damaged by then"),
-    ("ScheduleBody", "timeout"): Rule("duration", 2 * _MINUTE_S, "each backup or restore that takes longer fails"),
+RULES: Mapping[tuple[str, str], SafeRange] = {
+    ("Retention", "age"): SafeRange("duration", _HOUR_S, "each backup deletes all earlier ones but the newest three"),
+    ("Retention", "count"): SafeRange(
+        "count", 2, "each backup deletes the one before, also if the data is damaged by then"
+    ),
+    ("ScheduleBody", "timeout"): SafeRange("duration", 2 * _MINUTE_S, "each backup or restore that takes longer fails"),
     **{(name, "max_loss"): _MAX_LOSS for name in _POLICIES},
     **{(name, "size"): _VOLUME for name in ("CreateBody", "VolumeChangeBody", "ScratchMount")},
     ("Defaults", "volume_size"): _VOLUME,
     **{(name, "memory_limit"): _MEMORY for name in ("Resources", "Defaults")},
     **{
-        (name, "shm_size"): Rule("size", 64 << 10, "/dev/shm fills up immediately", zero_lifts=True)
+        (name, "shm_size"): SafeRange("size", 64 << 10, "/dev/shm fills up immediately", zero_lifts=True)
         for name in _CONTAINERS
     },
-    **{(name, "pids_limit"): Rule("count", 2, "the container can start no process or thread") for name in _CONTAINERS},
-    ("LogRotation", "max_size"): Rule("size", 4096, "the logs are deleted almost as soon as they are written"),
-    ("HttpRoute", "max_body"): Rule("size", 1024, "almost all forms and uploads are refused", zero_lifts=True),
     **{
-        (name, field): Rule("size", _MIB, _QUOTA)
+        (name, "pids_limit"): SafeRange("count", 2, "the container can start no process or thread")
+        for name in _CONTAINERS
+    },
+    ("LogRotation", "max_size"): SafeRange("size", 4096, "the logs are deleted almost as soon as they are written"),
+    ("HttpRoute", "max_body"): SafeRange("size", 1024, "almost all forms and uploads are refused", zero_lifts=True),
+    **{
+        (name, field): SafeRange("size", _MIB, _QUOTA)
         for name in ("Quotas", "QuotasBody")
         for field in ("memory_limit", "storage_limit")
     },
     **{
-        (name, field): Rule("count", 0.001, _QUOTA)
+        (name, field): SafeRange("count", 0.001, _QUOTA)
         for name in ("Quotas", "QuotasBody")
         for field in ("cpu_limit", "max_containers")
     },
-    **{(name, "max_services"): Rule("count", 1, _QUOTA) for name in ("Quotas", "QuotasBody")},
+    **{(name, "max_services"): SafeRange("count", 1, _QUOTA) for name in ("Quotas", "QuotasBody")},
     **{("KeptRuns", field): _RUNS for field in ("succeeded", "failed")},
-    ("PipelineRuns", "history"): Rule("count", 2, "each run deletes the one before, so nothing can be rolled back to"),
+    ("PipelineRuns", "history"): SafeRange(
+        "count", 2, "each run deletes the one before, so nothing can be rolled back to"
+    ),
     **{(name, "verify_budget_bytes"): _TEST_BUDGET for name in ("BackupPolicyChange", "BackupPolicyBody")},
-    ("PipelineCache", "size"): Rule("size", _MIB, "the cache is emptied after each run"),
-    ("PreviewSettings", "lifetime"): Rule(
+    ("PipelineCache", "size"): SafeRange("size", _MIB, "the cache is emptied after each run"),
+    ("PreviewSettings", "lifetime"): SafeRange(
         "duration", 10 * _MINUTE_S, "previews are deleted with their volumes almost immediately"
     ),
     **{
-        (name, "remove_after"): Rule("duration", _MINUTE_S, "machines are deleted as soon as they are idle")
+        (name, "remove_after"): SafeRange("duration", _MINUTE_S, "machines are deleted as soon as they are idle")
         for name in ("NodePool", "NodePoolBody")
     },
     **{(name, "expires_in"): _LIFETIME for name in ("KeyBody", "JoinTokenBody")},
@@ -91,15 +102,19 @@ RULES: Mapping[tuple[str, str], Rule] = {
     },
 }
 """The rules, keyed by the name of a request Struct and its field."""
-SETTINGS: Mapping[str, Rule] = {
-    "images.max_unused_s": Rule("duration", 10 * _MINUTE_S, "nodes delete the images that a rollback needs"),
-    "images.min_free": Rule("count", 0, "nodes delete every unused image", most=0.6),
-    "images.max_build_cache": Rule("count", 0.001, "builds lose their layer cache, and restart unchanged services"),
+SETTINGS: Mapping[str, SafeRange] = {
+    "images.max_unused_s": SafeRange("duration", 10 * _MINUTE_S, "nodes delete the images that a rollback needs"),
+    "images.min_free": SafeRange("count", 0, "nodes delete every unused image", most=0.6),
+    "images.max_build_cache": SafeRange(
+        "count", 0.001, "builds lose their layer cache, and restart unchanged services"
+    ),
     "volumes.max_loss_s": _MAX_LOSS,
-    "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its volume replicas"),
-    "volumes.scrub_interval_s": Rule("duration", _HOUR_S, "the nodes keep reading their whole pools", zero_lifts=True),
-    "volumes.update_snapshots": Rule("count", 1, "no snapshot protects a volume from an update"),
-    "volumes.undo_s": Rule(
+    "volumes.replace_after_s": SafeRange("duration", _MINUTE_S, "each reboot of a node deletes its volume replicas"),
+    "volumes.scrub_interval_s": SafeRange(
+        "duration", _HOUR_S, "the nodes keep reading their whole pools", zero_lifts=True
+    ),
+    "volumes.update_snapshots": SafeRange("count", 1, "no snapshot protects a volume from an update"),
+    "volumes.undo_s": SafeRange(
         "duration", _HOUR_S, "the data that restores and deploys replace is deleted after this time"
     ),
 }
@@ -133,7 +148,9 @@ def _list_checked_fields(kind: type[Struct]) -> list[str]:
         return any(_has_rule(inner, name) for name in inner.__struct_fields__)
 
     return [
-        each.name for each in list_fields(kind) if _has_rule(kind, each.name) or may_contain(each.structs, has_rule)
+        each.name
+        for each in list_fields(kind)
+        if _has_rule(kind, each.name) or contains_matching_struct(each.structs, has_rule)
     ]
 
 
@@ -156,7 +173,7 @@ def _check_value(value: Any, path: str) -> Iterator[str]:
         yield from _check_field_combinations(value, path)
 
 
-def _check_range(field: str, value: object, rule: Rule, *, has_units: bool = True) -> Iterator[str]:
+def _check_range(field: str, value: object, rule: SafeRange, *, has_units: bool = True) -> Iterator[str]:
     if not isinstance(value, str | int | float):
         return
     try:
@@ -169,12 +186,12 @@ def _check_range(field: str, value: object, rule: Rule, *, has_units: bool = Tru
     if rule.kind == "count":
         yield f"{field}: with {text}, {rule.effect}"
         return
-    meaning = duration_text(amount) if rule.kind == "duration" else size_text(int(amount))
+    meaning = format_duration(amount) if rule.kind == "duration" else format_size(int(amount))
     guess = _suggest_unit(text, amount, rule, has_units=has_units) if 0 < amount < rule.least else ""
     yield f"{field}: {text} means {meaning}, so {rule.effect}{guess}"
 
 
-def _suggest_unit(text: str, amount: float, rule: Rule, *, has_units: bool) -> str:
+def _suggest_unit(text: str, amount: float, rule: SafeRange, *, has_units: bool) -> str:
     """Return a hint, to append to a warning, about the unit that the user probably meant."""
     if rule.kind == "size":
         return f"; for megabytes write {text}M, for gigabytes {text}G" if text.isdecimal() else ""
@@ -205,6 +222,6 @@ def _check_field_combinations(value: Any, path: str) -> Iterator[str]:
         period_s = next_due_s(value.schedule, "UTC", first_s) - first_s if math.isfinite(first_s) else math.inf
         if _HOUR_S <= value.keep.age_s < period_s < math.inf:
             yield (
-                f"{path}keep.age: {duration_text(value.keep.age_s)} is less than the {duration_text(period_s)} between"
+                f"{path}keep.age: {format_duration(value.keep.age_s)} is less than the {format_duration(period_s)} between"
                 " two backups, so only the newest three are kept"
             )

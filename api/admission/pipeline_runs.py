@@ -5,9 +5,9 @@ These checks are in addition to the namespace limits of `Identity.reach`.
 
 from __future__ import annotations
 
-from api.admission.host_access.privileged_containers import PERMISSION, Author
+from api.admission.host_access.privileged_containers import PERMISSION, RequestAuthor
 from api.auth.identity import Identity
-from api.auth.run_identity import advise_adoption
+from api.auth.run_identity import format_ownership_hint
 from api.http.errors import PermissionDenied
 from consensus import commands
 from consensus.apply.pipeline_run import runs_of
@@ -53,13 +53,13 @@ key.
 """
 
 
-def authorise_request(identity: Identity, operation: str) -> None:
+def authorise_run_request(identity: Identity, operation: str) -> None:
     """Raise PermissionDenied if a pipeline run sends a request that is not part of a deploy."""
     if identity.run is not None and operation not in _ALLOWED_REQUESTS:
         raise PermissionDenied(f"{operation} is not part of a stack's deploy")
 
 
-def admit_from_run(state: State, identity: Identity, command: commands.AnyCommand) -> None:
+def check_run_policy_namespace(state: State, identity: Identity, command: commands.AnyCommand) -> None:
     """Raise PermissionDenied if a run touches a network policy of another namespace, or of the whole cluster.
 
     The permissions of network policies have no namespaces, so `Identity.reach` cannot limit them.
@@ -78,7 +78,7 @@ def admit_from_run(state: State, identity: Identity, command: commands.AnyComman
             raise PermissionDenied(f"network policy {policy.name!r} is not in namespace {identity.run.namespace!r}")
 
 
-def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> None:
+def admit_commit(state: State, author: RequestAuthor, command: commands.AnyCommand) -> None:
     """Raise PermissionDenied if `command` would redeploy an old commit with another user's permissions.
 
     A pipeline deploys with its owner's permissions. A commit from before the last change of the stack's settings may
@@ -95,7 +95,7 @@ def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> 
         return
     owner = owners.find_owner(state, "pipeline", pipeline.name)
     client = Person(user_id=author.identity.user_id, key_id=author.identity.key_id or "")
-    is_owner = owner in (None, client) and not owners.is_guarded(state, pipeline)
+    is_owner = owner in (None, client) and not owners.is_privileged_pipeline(state, pipeline)
     if is_owner or not author.reach.holds(pipeline.namespace):
         return
     chosen = [(each.commit, each.created_at_s) for each in runs_of(state, pipeline.name)]
@@ -105,11 +105,11 @@ def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> 
         raise PermissionDenied(
             "this commit is from before the last change of the settings or the webhook of stack"
             f" {pipeline.namespace!r}, so only its owner or an admin can deploy it again;"
-            f" {advise_adoption(state, pipeline)}"
+            f" {format_ownership_hint(state, pipeline)}"
         )
 
 
-def admit_variables(state: State, author: Author, command: commands.AnyCommand, now_s: float) -> None:
+def authorise_stack_variables(state: State, author: RequestAuthor, command: commands.AnyCommand, now_s: float) -> None:
     """Raise PermissionDenied if `command` sets variables of a stack that has more node access than the author.
 
     A variable can select a host path to mount, or the image of a privileged service.

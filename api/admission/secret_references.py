@@ -25,7 +25,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import unresolved_references as references
 from consensus.queries.apps.data_uses import list_users
 from consensus.queries.apps.unresolved_references import OpenSecret, Unresolved
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
@@ -36,21 +36,23 @@ _Update = tuple[WorkloadSpec, WorkloadSpec | None]
 def admit_references(
     state: State, reach: NamespaceScope, command: commands.AnyCommand, open_secret: OpenSecret
 ) -> list[str]:
-    """Check each spec that `command` would run with `admit_spec`, and return the warnings."""
+    """Check each spec that `command` would run with `check_spec_references`, and return the warnings."""
     if isinstance(command, commands.Batch):
         return [warning for part in command.commands for warning in admit_references(state, reach, part, open_secret)]
     if isinstance(command, commands.CreatePipeline | commands.UpdatePipeline):
         pipeline = command.row.spec if isinstance(command, commands.CreatePipeline) else command.spec
         refuse_any_reference(pipeline.build_config.build_args, "build_config.build_args")
     warnings: list[str] = []
-    for spec, before in _list_updates(state, command):
+    for spec, before in _list_spec_updates(state, command):
         # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
         if reach.holds(spec.namespace) and (before is None or reach.holds(before.namespace)):
-            warnings += admit_spec(state, spec, before, open_secret)
+            warnings += check_spec_references(state, spec, before, open_secret)
     return list(dict.fromkeys(warnings))
 
 
-def admit_spec(state: State, spec: WorkloadSpec, before: WorkloadSpec | None, open_secret: OpenSecret) -> list[str]:
+def check_spec_references(
+    state: State, spec: WorkloadSpec, before: WorkloadSpec | None, open_secret: OpenSecret
+) -> list[str]:
     """Check `spec` for unresolved references. Return a warning if it only keeps those that `before` already had.
 
     Raises:
@@ -58,8 +60,8 @@ def admit_spec(state: State, spec: WorkloadSpec, before: WorkloadSpec | None, op
         Unavailable: this node cannot read a secret that the spec adds.
     """
     found = list(references.find_in_fields(spec))
-    known = set(map(_identify, references.find_in_fields(before))) if found else set()
-    added = [each for each in found if _identify(each) not in known]
+    known = set(map(_make_reference_key, references.find_in_fields(before))) if found else set()
+    added = [each for each in found if _make_reference_key(each) not in known]
     mounted = set() if before is None else set(references.list_mounted_versions(state, before))
     for version in sorted(set(references.list_mounted_versions(state, spec)) - mounted):
         try:
@@ -67,12 +69,14 @@ def admit_spec(state: State, spec: WorkloadSpec, before: WorkloadSpec | None, op
         except SecretUnavailable as error:
             raise Unavailable(str(error)) from None
     if added:
-        raise UnresolvedReference(f"{references.describe(added)}. {references.advise_for_spec(spec.namespace, added)}")
-    warning = f"{short(spec.name)} keeps the {references.describe(found)}; `hivemind alert ls` shows the fix"
+        raise UnresolvedReference(
+            f"{references.describe_unresolved(added)}. {references.advise_for_spec(spec.namespace, added)}"
+        )
+    warning = f"{short(spec.name)} keeps the {references.describe_unresolved(found)}; `hivemind alert ls` shows the fix"
     return [warning] if found else []
 
 
-def admit_content(state: State, table: str, key: str, field: str, content: bytes) -> None:
+def check_content_references(state: State, table: str, key: str, field: str, content: bytes) -> None:
     """Reject references in a new version of a secret or config file, which containers receive without a deploy.
 
     An unused secret or file is checked only when a container mounts it, because a stack's stored files contain
@@ -85,10 +89,10 @@ def admit_content(state: State, table: str, key: str, field: str, content: bytes
 def refuse_any_reference(value: object, place: str) -> None:
     """Raise UnresolvedReference if `value` contains a reference. Use this where references are never expanded."""
     if found := list(references.find_in_fields(value, place)):
-        raise UnresolvedReference(f"{references.describe(found)}. {references.advise_removal(found)}")
+        raise UnresolvedReference(f"{references.describe_unresolved(found)}. {references.advise_literal_values(found)}")
 
 
-def _identify(reference: Unresolved) -> tuple[str, str]:
+def _make_reference_key(reference: Unresolved) -> tuple[str, str]:
     """Return a comparison key for a reference, ignoring its index in the innermost list.
 
     That index changes when a command gets another argument.
@@ -96,30 +100,30 @@ def _identify(reference: Unresolved) -> tuple[str, str]:
     return re.sub(r"\[[0-9]+\]\Z", "", reference.place), reference.variable
 
 
-def _list_updates(state: State, command: commands.AnyCommand) -> Iterator[_Update]:
+def _list_spec_updates(state: State, command: commands.AnyCommand) -> Iterator[_Update]:
     match command:
         case commands.DeployApp() | commands.CreateJob():
             yield command.spec, None
         case commands.UpdateJob() if job := state.jobs.get(command.spec.name):
             yield command.spec, job.spec
         case commands.CreateDeployment() if app := state.apps.get(command.app):
-            yield from _apply_change(app.spec, command.change, command.strategy)
+            yield from _list_specs_after_change(app.spec, command.change, command.strategy)
         case commands.ExecuteDeployment() | commands.RollbackDeployment():
             row = state.deployments.get(command.deployment_id)
             if row is None or (app := state.apps.get(row.app)) is None:
                 return
             if isinstance(command, commands.ExecuteDeployment):
                 if row.status is DeploymentStatus.PENDING:
-                    yield from _apply_change(app.spec, row.change, row.strategy)
+                    yield from _list_specs_after_change(app.spec, row.change, row.strategy)
             elif row.status is DeploymentStatus.COMPLETED and (old := state.specs.get((row.app, row.old_revision))):
                 yield old, app.spec
         case commands.CreatePipeline():
-            yield from _apply_pipeline(state, command.row)
+            yield from _list_pipeline_specs(state, command.row)
         case commands.UpdatePipeline() if pipeline := state.pipelines.get(command.name):
-            yield from _apply_pipeline(state, replace(pipeline, spec=command.spec))
+            yield from _list_pipeline_specs(state, replace(pipeline, spec=command.spec))
 
 
-def _apply_change(before: AppSpec, change: Change, strategy: Strategy | None) -> Iterator[_Update]:
+def _list_specs_after_change(before: AppSpec, change: Change, strategy: Strategy | None) -> Iterator[_Update]:
     spec = change.spec or replace(
         before, env={**before.env, **(change.environment or {})}, labels={**before.labels, **(change.labels or {})}
     )
@@ -128,9 +132,9 @@ def _apply_change(before: AppSpec, change: Change, strategy: Strategy | None) ->
         yield replace(spec, update_strategy=strategy), before
 
 
-def _apply_pipeline(state: State, pipeline: Pipeline) -> Iterator[_Update]:
+def _list_pipeline_specs(state: State, pipeline: Pipeline) -> Iterator[_Update]:
     """Yield the specs that the pipeline's runs would deploy, since those deploys involve no API request."""
     if (config := pipeline.spec.deployment_config) is not None:
-        app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+        app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
         before = AppSpec(name=pipeline.app, namespace=pipeline.namespace, image="") if app is None else app.spec
-        yield from _apply_change(before, Change(labels={"environment": config.environment}), config.strategy)
+        yield from _list_specs_after_change(before, Change(labels={"environment": config.environment}), config.strategy)

@@ -12,16 +12,16 @@ from msgspec import Struct
 
 from api.auth import api_keys, run_tokens, tokens
 from api.auth.identity import Identity
-from api.auth.journal import Journal
+from api.auth.journal import AuditJournal
 from api.auth.lockout import Lockout
-from api.auth.run_identity import identify_run
+from api.auth.run_identity import build_run_identity
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
 from consensus.authorization import grants
 from consensus.authorization.access import Access, RequiredPermission
-from consensus.model.user import User, trace_lineage
-from consensus.queries.security.provider_users import explain_lapse
+from consensus.model.user import User, iter_key_and_ancestors
+from consensus.queries.security.provider_users import explain_expired_login
 from consensus.queries.security.two_factor import find_second_factor, must_enrol
 from consensus.store.state import State
 
@@ -29,7 +29,7 @@ PASSWORD_CACHE_TTL_S = 60.0
 MAX_CACHE_ENTRIES = 1024
 
 
-class _Verified(Struct, frozen=True):
+class _CachedPasswordCheck(Struct, frozen=True):
     user_id: str
     credentials_version: int
     until_s: float
@@ -42,14 +42,14 @@ class Authenticator:
     an argon2 hash per request. A change to the user's password or role invalidates the cache entry immediately.
     """
 
-    def __init__(self, deps: Deps, journal: Journal, catch_up: CatchUp) -> None:
+    def __init__(self, deps: Deps, journal: AuditJournal, catch_up: CatchUp) -> None:
         self._deps = deps
         self._journal = journal
         self._lockout = Lockout()
         self._catch_up = catch_up
         self._tokens: OrderedDict[str, tuple[bytes, tokens.TokenClaims]] = OrderedDict()
         self._memory_key = secrets.token_bytes(32)
-        self._verified: OrderedDict[bytes, _Verified] = OrderedDict()
+        self._verified: OrderedDict[bytes, _CachedPasswordCheck] = OrderedDict()
         self._decoy_hash: str | None = None
 
     async def identify(self, authorization: str | None, address: str) -> Identity:
@@ -67,7 +67,7 @@ class Authenticator:
         user = await self.check_password(username, password, address)
         state = self._deps.replica.state
         if find_second_factor(state, user.id) is None:
-            return _identity(state, user)
+            return _build_user_identity(state, user)
         # An admin may have just removed the second factor through another node.
         if await self._has_newer_credentials(state):
             return await self._identify_password(username, password, address)
@@ -91,7 +91,7 @@ class Authenticator:
 
     async def _has_newer_credentials(self, state: State) -> bool:
         """Catch up with the leader, and return whether its users, keys or login providers differ from `state`."""
-        now = await self._catch_up.find_newer(state)
+        now = await self._catch_up.fetch_newer_state(state)
         tables = ("users", "api_keys", "provider_users", "login_providers")
         return now is not None and any(getattr(now, table) is not getattr(state, table) for table in tables)
 
@@ -100,7 +100,7 @@ class Authenticator:
         try:
             return self._identify_token(token)
         except AuthenticationFailed as error:
-            raise self._refusal(error) from None
+            raise self._choose_rejection_error(error) from None
 
     def watch(self, identity: Identity, token: str | None, need: RequiredPermission) -> Callable[[], bool]:
         """Return a function that checks whether the credentials still grant `need` with the same scope as now.
@@ -115,7 +115,7 @@ class Authenticator:
             if user is None or user.credentials_version != identity.credentials_version:
                 return False
             try:
-                present = _identity(state, user) if token is None else self.identify_token(token)
+                present = _build_user_identity(state, user) if token is None else self.identify_token(token)
             except AuthenticationFailed:
                 return False
             # Routes with `Access.SELF` check permissions in their handlers, so a change to any permission may matter.
@@ -128,15 +128,15 @@ class Authenticator:
     def _identify_token(self, token: str) -> Identity:
         state, now_s = self._deps.replica.state, self._deps.now_s()
         if token.startswith(run_tokens.PREFIX):
-            return identify_run(state, run_tokens.verify(token, self._deps.run_key), now_s)
+            return build_run_identity(state, run_tokens.verify(token, self._deps.run_key), now_s)
         if token.startswith(api_keys.PREFIX):
-            identity = _key_identity(token, state, now_s)
+            identity = _build_api_key_identity(token, state, now_s)
             self._journal.record_key_use(identity.key_id or "")
             return identity
-        claims = self._claims(token)
-        return _identity(state, tokens.check(claims, state=state, now_s=now_s), claims)
+        claims = self._get_verified_claims(token)
+        return _build_user_identity(state, tokens.check(claims, state=state, now_s=now_s), claims)
 
-    def _claims(self, token: str) -> tokens.TokenClaims:
+    def _get_verified_claims(self, token: str) -> tokens.TokenClaims:
         """Return the claims of `token`. The signature check is cached for as long as the signing key stays valid."""
         keys = self._deps.token_keys()
         known = self._tokens.get(token)
@@ -164,12 +164,12 @@ class Authenticator:
         wait_s = self._lockout.wait_s(username, address, self._deps.now_s())
         if wait_s:
             raise LockedOut(wait_s)
-        right = await self._matches(user, password)
+        right = await self._verify_password(user, password)
         if not right and await self._has_newer_credentials(state):
             user = self._deps.replica.state.find_user(username)
-            right = await self._matches(user, password)
+            right = await self._verify_password(user, password)
         if user is None or not right:
-            error = self._refusal(AuthenticationFailed("the user name or the password is wrong"))
+            error = self._choose_rejection_error(AuthenticationFailed("the user name or the password is wrong"))
             if isinstance(error, AuthenticationFailed):
                 self._lockout.failed(username, address, self._deps.now_s())
                 self._journal.note(user_id=username, address=address, action="password", target="", outcome=error.code)
@@ -178,11 +178,11 @@ class Authenticator:
         self._cache_password(memory, user)
         return user
 
-    async def _matches(self, user: User | None, password: str) -> bool:
+    async def _verify_password(self, user: User | None, password: str) -> bool:
         password_hash = (user and user.password_hash) or await self._get_decoy_hash()
         return await self._deps.passwords.verify(password_hash, password)
 
-    def _refusal(self, error: AuthenticationFailed) -> ApiError:
+    def _choose_rejection_error(self, error: AuthenticationFailed) -> ApiError:
         """Return `error`, or Unavailable if the local state may still lack the credentials, as just after a start."""
         if self._deps.cluster.last_leader_contact_s is None or not self._deps.replica.state.users:
             return Unavailable("this node has not caught up with its cluster yet, so it cannot check these credentials")
@@ -197,7 +197,9 @@ class Authenticator:
         )
 
     def _cache_password(self, memory: bytes, user: User) -> None:
-        self._verified[memory] = _Verified(user.id, user.credentials_version, self._deps.now_s() + PASSWORD_CACHE_TTL_S)
+        self._verified[memory] = _CachedPasswordCheck(
+            user.id, user.credentials_version, self._deps.now_s() + PASSWORD_CACHE_TTL_S
+        )
         self._verified.move_to_end(memory)
         if len(self._verified) > MAX_CACHE_ENTRIES:
             self._verified.popitem(last=False)
@@ -231,13 +233,13 @@ def parse_basic(authorization: str | None) -> tuple[str, str] | None:
     return username, password
 
 
-def _identity(state: State, user: User, claims: tokens.TokenClaims | None = None) -> Identity:
+def _build_user_identity(state: State, user: User, claims: tokens.TokenClaims | None = None) -> Identity:
     lacks_factor = must_enrol(state, user)
     return Identity(
         user_id=user.id,
         username=user.username,
         role=user.role,
-        grants=(grants.of_roles(state, ()) if lacks_factor else grants.of_user(state, user),),
+        grants=(grants.compute_roles_grant(state, ()) if lacks_factor else grants.compute_user_grant(state, user),),
         must_enrol=lacks_factor,
         credentials_version=user.credentials_version,
         token_id=claims.token_id if claims else None,
@@ -247,14 +249,14 @@ def _identity(state: State, user: User, claims: tokens.TokenClaims | None = None
     )
 
 
-def _key_identity(token: str, state: State, now_s: float) -> Identity:
+def _build_api_key_identity(token: str, state: State, now_s: float) -> Identity:
     key = api_keys.read(token, state=state, now_s=now_s)
     owner = state.users.get(key.created_by)
     if owner is None:
         raise AuthenticationFailed("the API key's user was deleted")
-    if lapse := explain_lapse(state, owner.id, now_s):
+    if lapse := explain_expired_login(state, owner.id, now_s):
         raise AuthenticationFailed(lapse)
-    keys = tuple(trace_lineage(state.api_keys, key))
+    keys = tuple(iter_key_and_ancestors(state.api_keys, key))
     if keys[-1].parent_id:
         raise AuthenticationFailed("the API key was created with a key that is revoked")
     return Identity(
@@ -262,7 +264,7 @@ def _key_identity(token: str, state: State, now_s: float) -> Identity:
         username=owner.username,
         role=key.role,
         # An API key never grants more than its owner and its parent keys currently may do.
-        grants=(grants.of_user(state, owner), *(grants.of_key(state, each) for each in keys)),
+        grants=(grants.compute_user_grant(state, owner), *(grants.compute_api_key_grant(state, each) for each in keys)),
         credentials_version=owner.credentials_version,
         keys=keys,
     )

@@ -15,7 +15,7 @@ from consensus.queries.security import owners
 from consensus.store.state import State
 
 
-def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
+def build_author_identity(state: State, row: StackDeploy, now_s: float) -> Identity:
     """Return the author's identity with their current permissions, capped at those of the original request.
 
     Raises PermissionDenied if the author's account or API key is no longer valid.
@@ -25,7 +25,7 @@ def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
         raise PermissionDenied(
             f"the account or the API key with which {row.author.username} deployed is no longer valid"
         )
-    user, keys = state.users[person.user_id], owners.trace_keys(state, person)
+    user, keys = state.users[person.user_id], owners.list_api_key_chain(state, person)
     reach = EVERYWHERE if rights == "cluster" else NamespaceScope(frozenset({row.stack}))
     pipeline = state.pipelines.get(row.source.pipeline)
     has_power = rights == "nodes" and (pipeline is None or owners.may_use_node_privileges(state, pipeline, now_s))
@@ -37,12 +37,12 @@ def identify_author(state: State, row: StackDeploy, now_s: float) -> Identity:
         credentials_version=user.credentials_version,
         keys=keys,
         login=f"deploy:{row.number}",
-        run=_find_scope(row, has_power=has_power),
+        run=_find_run_scope(row, has_power=has_power),
         input_limits=() if rights == "nodes" else (InputLimit(reach, row.author.username, "hivemind stack deploy"),),
     )
 
 
-def identify_recovery(state: State, row: StackDeploy) -> Identity:
+def build_rollback_identity(state: State, row: StackDeploy) -> Identity:
     """Return an identity for rollbacks, with the deploy's original permissions regardless of its author's status.
 
     A rollback only restores what ran before. If it depended on the author, an expired API key would leave a stack
@@ -50,11 +50,11 @@ def identify_recovery(state: State, row: StackDeploy) -> Identity:
     """
     rights = row.author.rights
     role = Role.ADMIN if rights == "nodes" else Role.OPERATOR
-    grant = grants.of_roles(state, [role])
+    grant = grants.compute_roles_grant(state, [role])
     if rights == "namespaces":
         # Network policies have no namespace. The checkpoint contains only those that a deploy was allowed to change.
         policies = grants.ResolvedPermission(ANY, "network-policies", EVERYWHERE)
-        grant = replace(grants.of_namespaces(role, [row.stack]), permissions=(policies,))
+        grant = replace(grants.make_namespace_grant(role, [row.stack]), permissions=(policies,))
     return Identity(
         user_id=row.author.person.user_id,
         username=row.author.username,
@@ -62,11 +62,11 @@ def identify_recovery(state: State, row: StackDeploy) -> Identity:
         grants=(grant,),
         credentials_version=0,
         login=f"deploy:{row.number}",
-        run=_find_scope(row, has_power=rights == "nodes"),
+        run=_find_run_scope(row, has_power=rights == "nodes"),
     )
 
 
-def _find_scope(row: StackDeploy, *, has_power: bool) -> RunScope | None:
+def _find_run_scope(row: StackDeploy, *, has_power: bool) -> RunScope | None:
     """Return the scope of the pipeline run that submitted the deploy, if any.
 
     The scope has no run ID, because the deploy outlasts the run.

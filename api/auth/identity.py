@@ -133,7 +133,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         """Return whether these credentials have been revoked since authentication. Expiry does not count."""
         if self.run is not None and not state.is_attempt_running(self.run.id, self.run.attempt):
             return True
-        return self.token_id in state.revoked_tokens or state.has_revoked(
+        return self.token_id in state.revoked_tokens or state.are_credentials_revoked(
             self.user_id, key_id=self.key_id or "", credentials_version=self.credentials_version
         )
 
@@ -168,7 +168,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         """Like `reach`, but raise PermissionDenied, naming the missing permission, if no namespace is allowed."""
         reach = self.reach(need)
         if reach.nowhere:
-            raise self._denied(need)
+            raise self._make_denied_error(need)
         return reach
 
     def authorise_in(self, need: RequiredPermission, namespace: str | None) -> None:
@@ -177,9 +177,9 @@ class Identity(Struct, frozen=True, kw_only=True):
         Pass None as `namespace` for resources that belong to no namespace.
         """
         if not self.reach(need).holds(namespace):
-            raise self._denied(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
+            raise self._make_denied_error(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
 
-    def require_enrolled(self, operation: str = "") -> None:
+    def require_second_factor(self, operation: str = "") -> None:
         """Raise PermissionDenied if the user lacks a required second factor.
 
         Operations that set up the second factor are exempt.
@@ -190,7 +190,7 @@ class Identity(Struct, frozen=True, kw_only=True):
                 " set it up in the dashboard, or run `hivemind totp enable`"
             )
 
-    def _denied(self, need: RequiredPermission, where: str = "") -> PermissionDenied:
+    def _make_denied_error(self, need: RequiredPermission, where: str = "") -> PermissionDenied:
         if self.run is not None and not self.run.limit(need).holds(self.run.namespace):
             return PermissionDenied(f"this needs permission {need.permission}, which a deploy from git never has")
         roles = (

@@ -26,7 +26,7 @@ KEY_USE_PRECISION_S = 60.0
 _MAX_TEXT = 200
 
 
-class Journal:
+class AuditJournal:
     """Buffers audit records until `run` proposes them.
 
     Once `MAX_WAITING` records are buffered, new ones are written only to the node's own log.

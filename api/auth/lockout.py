@@ -18,16 +18,16 @@ MAX_KEYS = 10_000
 FAILURE_TTL_S = 900.0
 
 
-class _Rule(Struct, frozen=True):
+class _BackoffRule(Struct, frozen=True):
     """A backoff rule. After `free` failures, the wait starts at 1 s, and then doubles up to `longest_s`."""
 
     free: int
     longest_s: float
 
 
-_AT_ADDRESS = _Rule(5, 300.0)
-_ADDRESS = _Rule(20, 300.0)
-_USER = _Rule(50, 30.0)
+_AT_ADDRESS = _BackoffRule(5, 300.0)
+_ADDRESS = _BackoffRule(20, 300.0)
+_USER = _BackoffRule(50, 30.0)
 
 
 class _Failures(Struct):
@@ -46,14 +46,14 @@ class Lockout:
         """Return the seconds until the next attempt is allowed, or 0 if it is allowed now."""
         waits = (
             known.until_s - now_s
-            for key, rule in _keys(username, address)
+            for key, rule in _list_counter_keys(username, address)
             # Ignore longer waits, which date from before the clock was set back.
             if (known := self._failures.get(key)) is not None and known.until_s <= now_s + rule.longest_s + TOLERANCE_S
         )
         return max(0.0, *waits, 0.0)
 
     def failed(self, username: str, address: str, now_s: float) -> None:
-        for key, rule in _keys(username, address):
+        for key, rule in _list_counter_keys(username, address):
             known = self._failures.get(key)
             if known is None or known.last_s < now_s - FAILURE_TTL_S:
                 known = self._failures[key] = _Failures(0, now_s, now_s)
@@ -77,7 +77,7 @@ def _make_address_key(username: str, address: str) -> str:
     return f"{username}@{address}"
 
 
-def _keys(username: str, address: str) -> Iterator[tuple[str, _Rule]]:
+def _list_counter_keys(username: str, address: str) -> Iterator[tuple[str, _BackoffRule]]:
     yield _make_address_key(username, address), _AT_ADDRESS
     yield f"@{address}", _ADDRESS
     yield f"{username}@", _USER

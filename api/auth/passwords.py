@@ -26,10 +26,10 @@ def verify_password(password_hash: str, password: str) -> bool:
     0.6.0 kept the mark from a password file.
     """
     other = password[1:] if password.startswith("\ufeff") else f"\ufeff{password}"
-    return _matches(password_hash, password) or _matches(password_hash, other)
+    return _verify_argon2_hash(password_hash, password) or _verify_argon2_hash(password_hash, other)
 
 
-def _matches(password_hash: str, password: str) -> bool:
+def _verify_argon2_hash(password_hash: str, password: str) -> bool:
     try:
         return nacl.pwhash.argon2id.verify(password_hash.encode(), password.encode())
     except (nacl.exceptions.InvalidkeyError, nacl.exceptions.ValueError):

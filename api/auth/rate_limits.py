@@ -10,7 +10,7 @@ from typing import Literal
 from api.auth.identity import Identity
 from api.deps import Settings
 from api.http.errors import RateLimited
-from api.http.sliding_window import Budget, SlidingWindow
+from api.http.sliding_window import RateLimitBudget, SlidingWindowLimiter
 
 MINUTE_S = 60.0
 HOUR_S = 3600.0
@@ -29,8 +29,8 @@ of a normal budget.
 Use = Literal["reads", "writes", "WebSockets"]
 
 
-def _make_window(limit: int | None, window_s: float) -> SlidingWindow | None:
-    return None if limit is None else SlidingWindow(limit, window_s)
+def _make_window(limit: int | None, window_s: float) -> SlidingWindowLimiter | None:
+    return None if limit is None else SlidingWindowLimiter(limit, window_s)
 
 
 class RateLimits:
@@ -45,17 +45,17 @@ class RateLimits:
         self._per_key = _make_window(per_hour, HOUR_S)
         self._per_key_owner = _make_window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
 
-    def charge_address(self, address: str, use: Use, now_s: float, *, cost: int = 1) -> Budget | None:
+    def charge_address(self, address: str, use: Use, now_s: float, *, cost: int = 1) -> RateLimitBudget | None:
         return None if self._per_ip is None else self._per_ip.spend(f"{use} {address}", now_s, cost=cost)
 
-    def move_to_client_budget(self, address: str, use: Use, now_s: float, *, cost: int) -> Budget | None:
+    def move_to_client_budget(self, address: str, use: Use, now_s: float, *, cost: int) -> RateLimitBudget | None:
         """Move a request that `charge_address` has counted to the larger per-address budget for bundled clients."""
         if self._per_ip is None or self._per_client_ip is None:
             return None
         self._per_ip.refund(f"{use} {address}", cost)
         return self._per_client_ip.spend(f"{use} {address}", now_s, cost=cost)
 
-    def charge_identity(self, identity: Identity, use: Use, now_s: float, *, cost: int = 1) -> Budget | None:
+    def charge_identity(self, identity: Identity, use: Use, now_s: float, *, cost: int = 1) -> RateLimitBudget | None:
         """Count a request against the budget of its API key or, without one, against the budget of its user."""
         if self._per_user is None or self._per_key is None or self._per_key_owner is None:
             return None
@@ -71,17 +71,17 @@ class RateLimits:
         if not own.allowed:
             # A key that keeps trying must not use up the budget of the other keys.
             self._per_key_owner.refund(user, cost)
-        return pick_tighter(own, shared)
+        return pick_tighter_budget(own, shared)
 
 
-def pick_tighter(one: Budget | None, other: Budget | None) -> Budget | None:
+def pick_tighter_budget(one: RateLimitBudget | None, other: RateLimitBudget | None) -> RateLimitBudget | None:
     """Return the budget that rejects the request, or else the budget with less remaining."""
     if one is None or other is None:
         return one or other
     return min(one, other, key=lambda budget: (budget.allowed, budget.remaining))
 
 
-def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
+def make_limit_headers(budget: RateLimitBudget, now_s: float) -> dict[str, str]:
     """Return the headers that report a budget. `X-RateLimit-Reset` is unix time in seconds."""
     return {
         "X-RateLimit-Limit": str(budget.limit),
@@ -90,7 +90,9 @@ def make_limit_headers(budget: Budget, now_s: float) -> dict[str, str]:
     }
 
 
-def enforce(budget: Budget | None, use: Use, whose: Literal["address", "user or API key"]) -> None:
+def raise_if_rate_limited(
+    budget: RateLimitBudget | None, use: Use, whose: Literal["address", "user or API key"]
+) -> None:
     """Raise RateLimited if the budget is exhausted."""
     if budget is not None and not budget.allowed:
         period = "a minute" if whose == "address" else "an hour"

@@ -20,13 +20,13 @@ from consensus.queries.security import owners
 from consensus.store.state import State
 
 
-def advise_adoption(state: State, pipeline: Pipeline) -> str:
+def format_ownership_hint(state: State, pipeline: Pipeline) -> str:
     if state.feature_level < OWNERS:
         return "whoever saves the stack's settings again becomes its owner"
     return f"`hivemind owner set pipeline {format_for_command(pipeline.name, pipeline.namespace)}` makes you its owner"
 
 
-def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
+def build_run_identity(state: State, claims: RunClaims, now_s: float) -> Identity:
     """Return the identity for a run attempt.
 
     Raises AuthenticationFailed if the attempt has ended or its owner's credentials are no longer valid.
@@ -55,13 +55,17 @@ def find_owner_identity(state: State, pipeline: Pipeline, now_s: float) -> Ident
     owner = owners.find_owner(state, "pipeline", pipeline.name)
     absence = "the stack's owner was deleted" if owner is None else owners.explain_inactive_user(state, owner, now_s)
     if owner is None or absence:
-        raise AuthenticationFailed(f"{absence}; {advise_adoption(state, pipeline)}")
-    user, keys, given = state.users[owner.user_id], owners.trace_keys(state, owner), owners.list_grants(state, owner)
+        raise AuthenticationFailed(f"{absence}; {format_ownership_hint(state, pipeline)}")
+    user, keys, given = (
+        state.users[owner.user_id],
+        owners.list_api_key_chain(state, owner),
+        owners.list_grants(state, owner),
+    )
     # Restrict the run to the namespace. Namespace members write a preview's settings, and may have edited the settings
     # of a stack that another user owns.
     is_borrowed = pipeline.author_rights == "namespaces" and all(each.reach(VIEW_ENV).everywhere for each in given)
     if pipeline.preview_of is not None or is_borrowed:
-        given = (*given, grants.of_namespaces(Role.OPERATOR, [pipeline.namespace]))
+        given = (*given, grants.make_namespace_grant(Role.OPERATOR, [pipeline.namespace]))
     return Identity(
         user_id=user.id,
         username=user.username,

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from api.http.errors import AuthenticationFailed
 from consensus.model.user import User
-from consensus.queries.security.two_factor import is_kept_token
+from consensus.queries.security.two_factor import is_enrolment_token
 from consensus.store.state import State
 
 _ALGORITHM = "EdDSA"
@@ -123,7 +123,10 @@ def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
     user = state.users.get(claims.user_id)
     if (
         user is None
-        or (user.credentials_version != claims.credentials_version and not is_kept_token(state, user, claims.token_id))
+        or (
+            user.credentials_version != claims.credentials_version
+            and not is_enrolment_token(state, user, claims.token_id)
+        )
         # Earlier releases gave version 1 to every new user, even one who reused a deleted user's name.
         or claims.issued_at_s < int(user.created_at_s)
     ):

@@ -25,12 +25,12 @@ def _make_generator(secret: bytes) -> TOTP:
     return TOTP(secret, _DIGITS, SHA1(), STEP_S)
 
 
-def format_url(secret: bytes, *, account: str, issuer: str) -> str:
+def format_otpauth_url(secret: bytes, *, account: str, issuer: str) -> str:
     """Return the ``otpauth://`` URL that an authenticator app reads from a QR code."""
     return _make_generator(secret).get_provisioning_uri(account, issuer)
 
 
-def find_step(secret: bytes, code: str, now_s: float) -> int | None:
+def find_matching_time_step(secret: bytes, code: str, now_s: float) -> int | None:
     """Return the time step that `code` is valid for, or None if the code is wrong.
 
     The steps before and after the current one are accepted too, to allow for slow typing and clock skew. If several

@@ -28,29 +28,29 @@ def find_weakness(password: str, username: str) -> str | None:
     """
     if len(password) < MIN_LENGTH:
         return f"expected at least {MIN_LENGTH} characters; {_ADVICE}"
-    text = _fold(password)
+    text = _normalise_case(password)
     if _is_common(text):
         return f"expected a password that is not among the most common ones; {_ADVICE}"
-    if _is_pattern(text):
+    if _is_repetitive(text):
         return f"expected more than repeated or consecutive characters; {_ADVICE}"
-    if _is_made_of_names(text, _fold(username)):
+    if _is_made_of_names(text, _normalise_case(username)):
         return f"expected more than the name of the user or of Hivemind with a short or common addition; {_ADVICE}"
     return None
 
 
-def _fold(text: str) -> str:
+def _normalise_case(text: str) -> str:
     return unicodedata.normalize("NFKC", text).casefold()
 
 
 @cache
-def _read_ranks() -> dict[str, int]:
+def _load_common_password_ranks() -> dict[str, int]:
     """Return the rank of each common password in the bundled list, starting at 0."""
     words = Path(__file__).with_name("common_passwords.txt").read_text(encoding="utf-8").splitlines()
     return {word: rank for rank, word in enumerate(words)}
 
 
 def _is_common(text: str) -> bool:
-    ranks, stem = _read_ranks(), text.rstrip(_DECORATION)
+    ranks, stem = _load_common_password_ranks(), text.rstrip(_DECORATION)
     if text in ranks:
         return True
     is_short_ending = len(text) - len(stem) <= _MAX_SUFFIX_LENGTH
@@ -58,15 +58,15 @@ def _is_common(text: str) -> bool:
     return is_short_ending and any(ranks.get(each, _TOP_COMMON_COUNT) < _TOP_COMMON_COUNT for each in stems)
 
 
-def _is_pattern(text: str) -> bool:
+def _is_repetitive(text: str) -> bool:
     """Return whether `text` repeats a short or weak part, or is at most two runs such as ``1234`` or ``aaaa``."""
     part = text[: (text + text).index(text, 1)]
-    if part != text and (len(part) < MIN_LENGTH or _is_common(part) or _is_pattern(part)):
+    if part != text and (len(part) < MIN_LENGTH or _is_common(part) or _is_repetitive(part)):
         return True
-    return any(_is_run(text[:cut]) and _is_run(text[cut:]) for cut in range(len(text)))
+    return any(_is_character_sequence(text[:cut]) and _is_character_sequence(text[cut:]) for cut in range(len(text)))
 
 
-def _is_run(text: str) -> bool:
+def _is_character_sequence(text: str) -> bool:
     rows = (row * (len(text) // len(row) + 2) for row in (*_ROWS, string.digits))
     return len(set(text)) <= 1 or any(text in row or text[::-1] in row for row in rows)
 
@@ -82,4 +82,4 @@ def _is_made_of_names(text: str, username: str) -> bool:
         rest = rest.replace(name, "")
     if rest == text:
         return False
-    return len(rest) < MIN_LENGTH - 1 or _is_common(rest) or _is_pattern(rest)
+    return len(rest) < MIN_LENGTH - 1 or _is_common(rest) or _is_repetitive(rest)

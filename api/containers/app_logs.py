@@ -53,13 +53,13 @@ class LogSource(Struct, frozen=True):
         ]
 
 
-def make_app_source(name: str) -> LogSource:
+def make_app_log_source(name: str) -> LogSource:
     return LogSource(
         lambda state: state.list_app_tasks(name), lambda state: name not in state.apps and name not in state.jobs
     )
 
 
-def make_run_source(run: Run) -> LogSource:
+def make_run_log_source(run: Run) -> LogSource:
     def over(state: State) -> bool:
         present = state.runs.get(run.id)
         return present is None or present.status.finished
@@ -122,7 +122,9 @@ class _Reader:
                 nursery.start_soon(self._read, task, replace(self._query, follow=False), send)
             while True:
                 index = self._fsm.watch.index
-                readable = [task for task in self._source.list_readable(self._fsm.state) if self._has_container(task)]
+                readable = [
+                    task for task in self._source.list_readable(self._fsm.state) if self._has_requested_container(task)
+                ]
                 over = self._source.over(self._fsm.state)
                 for task in readable:
                     if task.id not in known:
@@ -134,7 +136,7 @@ class _Reader:
                     break
                 await self._fsm.watch.wait_past(index)
 
-    def _has_container(self, task: Task) -> bool:
+    def _has_requested_container(self, task: Task) -> bool:
         name, spec = self._query.container, self._fsm.state.resolve_spec(task)
         return not name or any(side.name == name for side in spec.side_containers)
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 from consensus.model.task import TaskState
 from consensus.store.state import State
 
@@ -57,11 +57,11 @@ def wants_scraping(spec: AppSpec) -> bool:
     return spec.labels.get(SCRAPE, "").lower() == "true"
 
 
-def locate_metrics(spec: AppSpec) -> tuple[int, str]:
+def get_metrics_port_and_path(spec: AppSpec) -> tuple[int, str]:
     """Return the port and path of a replica's metrics. Raises ValueError if either is missing or invalid."""
     ports = [port.container_port for port in spec.ports]
     text = spec.labels.get(PORT) or (str(ports[0]) if ports else "")
-    if not is_count(text) or not 0 < int(text) < 65536:
+    if not is_unsigned_integer(text) or not 0 < int(text) < 65536:
         raise ValueError(f"label {PORT}: expected a port of the container, got {text or 'none'}")
     path = spec.labels.get(PATH) or "/metrics"
     if not re.fullmatch(r"/[!-~]*", path):

@@ -30,19 +30,19 @@ LINGER_S = 5.0
 """How long the connection stays open after the Close frame if the client does not acknowledge it."""
 
 
-class _Control(Struct, frozen=True):
+class _ControlMessage(Struct, frozen=True):
     type: str
     columns: int = 0
     rows: int = 0
     data: str = ""
 
 
-class _Exit(Struct, frozen=True):
+class _ExitMessage(Struct, frozen=True):
     exit_code: int | None
     type: str = "exit"
 
 
-_control = msgspec.json.Decoder(_Control)
+_control = msgspec.json.Decoder(_ControlMessage)
 
 
 def parse_command(text: str | None) -> tuple[str, ...]:
@@ -103,7 +103,7 @@ async def _send_output(socket: Socket, command: ExecStream) -> CloseReason:
             if not data:
                 break
             await socket.send(_CHANNELS[stream] + data)
-        await socket.send(encode(_Exit(await command.exit_code())).decode())
+        await socket.send(encode(_ExitMessage(await command.exit_code())).decode())
     except GatewayError as error:
         return CloseReason(CLOSE_INTERNAL_ERROR, str(error)[:100])
     return CloseReason(1000, "the command has ended")

@@ -28,11 +28,11 @@ class NodeProblem(Struct, frozen=True):
 async def call_nodes(
     state: State, nodes: Nodes, node_id: str | None, service: Service[Q, T], request: Q
 ) -> tuple[dict[str, T], list[NodeProblem]]:
-    """Call a peer service on one node or on all nodes, and return the results as `ask_nodes` does."""
-    return await ask_nodes(state, node_id, lambda each: nodes.call(each, service, request))
+    """Call a peer service on one node or on all nodes, and return the results as `query_nodes` does."""
+    return await query_nodes(state, node_id, lambda each: nodes.call(each, service, request))
 
 
-async def ask_nodes(
+async def query_nodes(
     state: State, node_id: str | None, ask: Callable[[str], Awaitable[T]]
 ) -> tuple[dict[str, T], list[NodeProblem]]:
     """Call `ask` for `node_id`, or for all nodes if it is None. Return the responses by node, and the failures.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from api.containers.fan_out import ask_nodes
+from api.containers.fan_out import query_nodes
 from api.containers.log_cursor import Notice
 from api.dispatch.call import Call
 from consensus.model.task import Task
@@ -16,7 +16,7 @@ from runtime.container_gateway.local import FORMER, FormerRequest
 from runtime.logs.former_container import FormerContainer
 
 
-async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
+async def find_removed_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[list[Task], list[LogLine]]:
     """Return the removed containers of `apps`, and log messages about nodes that did not respond.
 
     `apps` holds pairs of a namespace and an unqualified app name.
@@ -28,7 +28,7 @@ async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[lis
         async def ask(node_id: str, namespace: str = namespace, app: str = app) -> list[FormerContainer]:
             return await call.deps.nodes.call(node_id, FORMER, FormerRequest(namespace=namespace, app=app))
 
-        found, problems = await ask_nodes(call.state, None, ask)
+        found, problems = await query_nodes(call.state, None, ask)
         tasks += [former.task for each in found.values() for former in each if former.task.id not in call.state.tasks]
         silent.update({problem.node_id: problem.message for problem in problems})
     notices: list[LogLine] = [
@@ -38,12 +38,12 @@ async def find_by_apps(call: Call, apps: Iterable[tuple[str, str]]) -> tuple[lis
     return sorted(tasks, key=lambda task: (task.created_at_s, task.id)), notices
 
 
-async def find_by_id(call: Call, container_id: str) -> Task | None:
+async def find_removed_by_id(call: Call, container_id: str) -> Task | None:
     """Return a removed container by ID, or None if no node still has its log or the client may not read it."""
 
     async def ask(node_id: str) -> list[FormerContainer]:
         return await call.deps.nodes.call(node_id, FORMER, FormerRequest(container_id=container_id))
 
-    found, _ = await ask_nodes(call.state, None, ask)
+    found, _ = await query_nodes(call.state, None, ask)
     visible = (former.task for each in found.values() for former in each if call.reach.holds(former.namespace))
     return next(visible, None)

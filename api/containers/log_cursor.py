@@ -59,7 +59,7 @@ class LogCursor:
 
     def advance(self, lines: Iterable[LogLine]) -> list[LogLine]:
         """Return the lines that are new to the client, and advance its positions past them."""
-        new = [line for line in lines if isinstance(line, Notice) or not self._is_known(line)]
+        new = [line for line in lines if isinstance(line, Notice) or not self._is_already_delivered(line)]
         for line in new:
             last = self._positions.get(line.source)
             if not isinstance(line, Notice) and (last is None or line.timestamp_s >= last.time_s):
@@ -68,12 +68,12 @@ class LogCursor:
                 self._positions[line.source] = self._changed[line.source] = position
         return new
 
-    def take_changes(self) -> dict[str, Position]:
+    def take_changed_positions(self) -> dict[str, Position]:
         """Return the positions that have changed since the last call."""
         changed, self._changed = self._changed, {}
         return changed
 
-    def _is_known(self, line: LogLine) -> bool:
+    def _is_already_delivered(self, line: LogLine) -> bool:
         known = self._known.get(line.source) or self._known.get(_DEFAULT_POSITION_KEY)
         if known is None or line.timestamp_s != known.time_s:
             return known is not None and line.timestamp_s < known.time_s

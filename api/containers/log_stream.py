@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.containers.log_cursor import LogCursor, Notice, Position
 from api.deps import ClusterView
 from api.http.closing import ShutdownSignal
-from api.http.liveness import compute_next_check_s, is_cut_off
+from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
 from api.http.responses import encode
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
@@ -27,7 +27,7 @@ _STREAM_NUMBERS = {"stdout": b"\1\0\0\0", "stderr": b"\2\0\0\0", "cursor": b"\4\
 _NO_LEADER = b"[hivemind: this node has no leader, so this log may be incomplete]"
 
 
-class _Progress(Struct, frozen=True, omit_defaults=True):
+class _CursorFrame(Struct, frozen=True, omit_defaults=True):
     """The payload of a cursor frame, which acknowledges the preceding frames. `end` marks the log as complete."""
 
     cursor: dict[str, Position]
@@ -47,16 +47,16 @@ def format_text(lines: Iterable[LogLine]) -> str:
     return b"".join(rows).decode(errors="replace")
 
 
-def prefix_times(lines: Iterable[LogLine]) -> list[LogLine]:
+def prefix_timestamps(lines: Iterable[LogLine]) -> list[LogLine]:
     """Return the lines with each text prefixed by its timestamp."""
     return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
 
 
-def add_times(form: LogFormat) -> LogFormat:
+def with_timestamps(form: LogFormat) -> LogFormat:
     """Return a variant of `form` that shows timestamps. Server-Sent Events already include them."""
     if form is EVENTS:
         return form
-    return replace(form, render=lambda lines: form.render(prefix_times(lines)))
+    return replace(form, render=lambda lines: form.render(prefix_timestamps(lines)))
 
 
 def _encode_plain(lines: Iterable[LogLine]) -> bytes:
@@ -126,7 +126,7 @@ class LogBody:
         self._closing = closing
         self._cluster = cluster
         self._cursor = cursor
-        self._was_cut_off = cursor is not None and is_cut_off(cluster)
+        self._was_cut_off = cursor is not None and is_cut_off_from_leader(cluster)
         self._has_begun = self._has_ended = False
         self._check_s = check_s
         self._still_allowed = still_allowed
@@ -150,14 +150,14 @@ class LogBody:
             raise RuntimeError("enter the body before reading it")
         if self._cursor is not None and not self._has_begun:
             self._has_begun = True
-            return self._encode_progress()
+            return self._encode_cursor_frame()
         heartbeat_at_s = trio.current_time() + self._check_s
         while not self._has_ended:
-            was_cut_off, self._was_cut_off = self._was_cut_off, is_cut_off(self._cluster)
+            was_cut_off, self._was_cut_off = self._was_cut_off, is_cut_off_from_leader(self._cluster)
             if self._was_cut_off and not was_cut_off:
                 if self._cursor is not None:
                     break
-                return self._encode_notice()
+                return self._encode_no_leader_notice()
             lines: list[LogLine] = []
             wait_s = min(heartbeat_at_s - trio.current_time(), compute_next_check_s(self._cluster))
             try:
@@ -167,7 +167,7 @@ class LogBody:
                 if self._cursor is None or self._closing.closed:
                     raise
                 self._has_ended = True
-                return self._encode_progress()
+                return self._encode_cursor_frame()
             if self._closing.closed and not lines:
                 break
             if trio.current_time() - self._checked_s >= self._check_s:
@@ -177,19 +177,19 @@ class LogBody:
             if self._cursor is not None:
                 lines = self._cursor.advance(lines)
             if lines:
-                return self._form.render(lines) + self._encode_progress()
+                return self._form.render(lines) + self._encode_cursor_frame()
             if trio.current_time() >= heartbeat_at_s:
                 if self._form.heartbeat:
                     return self._form.heartbeat
                 heartbeat_at_s = trio.current_time() + self._check_s
         raise StopAsyncIteration
 
-    def _encode_notice(self) -> bytes:
+    def _encode_no_leader_notice(self) -> bytes:
         if self._form is EVENTS:
             return b": %b\n\n" % _NO_LEADER
         return self._form.render([Notice("stderr", clock.now_s(), _NO_LEADER)])
 
-    def _encode_progress(self) -> bytes:
+    def _encode_cursor_frame(self) -> bytes:
         if self._cursor is None:
             return b""
-        return _encode_frame("cursor", encode(_Progress(self._cursor.take_changes(), self._has_ended)))
+        return _encode_frame("cursor", encode(_CursorFrame(self._cursor.take_changed_positions(), self._has_ended)))

@@ -8,14 +8,14 @@ import h11
 import trio
 
 from api.http.errors import Unavailable
-from api.http.responses import Raw
+from api.http.responses import RawResponse
 from runtime.container_access import ExecStream
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 TIMEOUT_S = 30.0
 
 
-async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> Raw:
+async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: str, accept: str) -> RawResponse:
     """Send a GET request for `path`, and return the response body if the status is 200.
 
     Raises Unavailable or a GatewayError.
@@ -56,5 +56,5 @@ async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: 
                         if len(body) > MAX_RESPONSE_BYTES:
                             raise Unavailable(f"the container responded with more than {MAX_RESPONSE_BYTES >> 20} MiB")
                     case h11.EndOfMessage():
-                        return Raw(bytes(body), content_type)
+                        return RawResponse(bytes(body), content_type)
     raise Unavailable(f"the container did not respond within {TIMEOUT_S:g} s")

@@ -60,12 +60,16 @@ def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
             if before is None:
                 found[key] = node_id, row
             else:
-                found[key] = before[0] if _has_memory(before[1]) else node_id, _add_series(before[1], row)
+                found[key] = before[0] if _has_direct_measurements(before[1]) else node_id, _add_series(before[1], row)
     known = (found[key] for key in sorted(found))
-    return [_make_sum(node_id, row) for node_id, row in known if row.name in (row.app, node_id) or _has_memory(row)]
+    return [
+        _to_usage_sum(node_id, row)
+        for node_id, row in known
+        if row.name in (row.app, node_id) or _has_direct_measurements(row)
+    ]
 
 
-def _has_memory(row: UsageSeries) -> bool:
+def _has_direct_measurements(row: UsageSeries) -> bool:
     """Return whether the series has direct measurements of the node or container, not only proxied requests."""
     return any(value is not None for value in row.usage.memory)
 
@@ -76,7 +80,7 @@ def _add_series(first: UsageSeries, second: UsageSeries) -> UsageSeries:
     return replace(first, usage=Usage(**added))
 
 
-def _make_sum(node_id: str, row: UsageSeries) -> UsageSum:
+def _to_usage_sum(node_id: str, row: UsageSeries) -> UsageSum:
     of_app, usage = row.name == row.app, row.usage
     return UsageSum(
         name=short(row.name) if of_app else row.name,

@@ -14,27 +14,27 @@ from msgspec.structs import replace
 from api.deploy_engine.database_specs import (
     ENGINE_LABEL,
     add_password_step,
-    get_default_variable,
+    get_default_url_variable,
+    make_password_mount,
     make_spec,
-    mount_password,
-    name_volume,
+    name_data_volume,
 )
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.render.passwords import uses_password
 from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
 from api.http.errors import Conflict
 from consensus.apply.stack_rollouts import find_target_spec
-from consensus.model.added_database import IMAGE_LABEL, find_added_volume
+from consensus.model.added_database import IMAGE_LABEL, find_added_database_volume
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.database import guess_major
+from consensus.model.database import guess_postgres_major
 from consensus.model.database_settings import DatabaseSettings
 from consensus.model.namespace import format_for_command
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stacks.stack_deploys import find_row, is_down
+from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_down
 from consensus.queries.volumes.volume_groups import count_pool_hosts, make_database_policy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -42,7 +42,7 @@ from consensus.store.state import State
 _PASSWORD_BYTES = 24
 
 
-def complete_databases(
+def fill_database_defaults(
     state: State, stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects
 ) -> StackSettingsChange:
     """Return `body` with the spec and all fields filled in for each database that it adds or changes.
@@ -55,16 +55,16 @@ def complete_databases(
             continue
         own = settings.get_service(name)
         if own.database is None or own.spec is None:
-            _check_new(state, stack, name, given, is_taken=own.is_added or running.has_service(name))
-            default = getattr(section_of(state.settings, DatabaseSettings), f"{given.engine}_image")
-            has_data = find_row(state, "volumes", stack, name_volume(name)) is not None
+            _check_new_database(state, stack, name, given, is_taken=own.is_added or running.has_service(name))
+            default = getattr(read_settings_section(state.settings, DatabaseSettings), f"{given.engine}_image")
+            has_data = find_row_by_name(state, "volumes", stack, name_data_volume(name)) is not None
             retained = has_data and settings.retained_images.get(name)
-            image = given.image or _find_data_image(state, stack, name) or retained or default
-            spec, variable, clients = make_spec(name, given.engine, image), get_default_variable(given.engine), None
+            image = given.image or _find_image_for_data(state, stack, name) or retained or default
+            spec, variable, clients = make_spec(name, given.engine, image), get_default_url_variable(given.engine), None
         elif own.database.engine != given.engine:
             raise Conflict(f"services.{name}.database.engine: {name} is {own.database.engine}; choose another name")
         else:
-            spec = replace(own.spec, image=_find_data_image(state, stack, name) or own.spec.image)
+            spec = replace(own.spec, image=_find_image_for_data(state, stack, name) or own.spec.image)
             spec = _change_image(state, stack, spec, given.image or spec.image)
             variable, clients = own.database.variable, own.database.services
         spec = add_password_step(spec, given.engine) if given.applies_password else spec
@@ -74,13 +74,13 @@ def complete_databases(
     return replace(body, services=services)
 
 
-def _check_new(state: State, stack: str, name: str, given: DatabaseChange, *, is_taken: bool) -> None:
+def _check_new_database(state: State, stack: str, name: str, given: DatabaseChange, *, is_taken: bool) -> None:
     if is_taken:
         raise Conflict(f"services.{name}: stack {stack!r} already has a service {name!r}; choose another name")
-    volume = find_row(state, "volumes", stack, name_volume(name))
+    volume = find_row_by_name(state, "volumes", stack, name_data_volume(name))
     if volume is not None and volume.labels.get(ENGINE_LABEL) != given.engine:
         raise Conflict(
-            f"services.{name}: volume {name_volume(name)} exists, and is not from an added {given.engine} database;"
+            f"services.{name}: volume {name_data_volume(name)} exists, and is not from an added {given.engine} database;"
             " choose another name"
         )
 
@@ -91,13 +91,13 @@ def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpe
     A server that has never run is exempt, because it may have the wrong image for its data, which the user must be able
     to correct.
     """
-    app = find_row(state, "apps", stack, spec.name)
+    app = find_row_by_name(state, "apps", stack, spec.name)
     known = None if app is None else state.databases.get(app.name)
     if known is not None and known.data is not None:
         major: int | None = known.data.major
     else:
-        major = None if app is None or is_down(state, app) else guess_major(spec.image)
-    if spec.database is not None and image != spec.image and len({major, guess_major(image)} - {None}) > 1:
+        major = None if app is None or is_down(state, app) else guess_postgres_major(spec.image)
+    if spec.database is not None and image != spec.image and len({major, guess_postgres_major(image)} - {None}) > 1:
         raise Conflict(
             f"services.{spec.name}.database.image: another major version cannot read the data; convert it with"
             f" `hivemind database upgrade {format_for_command(spec.name, stack)} --image {image}`"
@@ -113,25 +113,27 @@ def keep_database_images(state: State, stack: str, settings: StackSettings) -> S
     services = dict(settings.services)
     for name in settings.databases:
         own = services[name]
-        if own.spec is not None and (image := _find_data_image(state, stack, name)):
+        if own.spec is not None and (image := _find_image_for_data(state, stack, name)):
             services[name] = replace(own, spec=replace(own.spec, image=image))
     return replace(settings, services=services)
 
 
-def _find_data_image(state: State, stack: str, name: str) -> str:
+def _find_image_for_data(state: State, stack: str, name: str) -> str:
     """Return the image of a database's server, or else the image recorded on its volume, or else ""."""
-    if (app := find_row(state, "apps", stack, name)) is not None and find_added_volume(app.spec) is not None:
+    if (app := find_row_by_name(state, "apps", stack, name)) is not None and find_added_database_volume(
+        app.spec
+    ) is not None:
         return find_target_spec(state, app).image
-    volume = find_row(state, "volumes", stack, name_volume(name))
+    volume = find_row_by_name(state, "volumes", stack, name_data_volume(name))
     return "" if volume is None else volume.labels.get(IMAGE_LABEL, "")
 
 
-def list_absent_databases(state: State, stack: str, settings: StackSettings) -> list[str]:
+def list_databases_without_app(state: State, stack: str, settings: StackSettings) -> list[str]:
     """Return the add-on databases that have no app, as for a one-off command after `stack rm`."""
-    return [name for name in settings.databases if find_row(state, "apps", stack, name) is None]
+    return [name for name in settings.databases if find_row_by_name(state, "apps", stack, name) is None]
 
 
-def provide_databases(state: State, stack: str, wanted: DesiredObjects) -> DesiredObjects:
+def add_database_resources(state: State, stack: str, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted`, the desired objects, plus the networks, volume settings and passwords of add-on databases.
 
     Raises `Conflict`.
@@ -141,20 +143,20 @@ def provide_databases(state: State, stack: str, wanted: DesiredObjects) -> Desir
     apps, volumes, contents = dict(wanted.apps), dict(wanted.volumes), dict(wanted.secrets)
     policies = dict(wanted.volume_policies)
     for name in names:
-        app = find_row(state, "apps", stack, name)
+        app = find_row_by_name(state, "apps", stack, name)
         running = None if app is None else app.spec
         clients = (spec for spec in wanted.workloads if spec.name != name and uses_password(spec, name))
         networks = _choose_networks(stack, () if running is None else running.networks, clients)
         apps[name] = replace(apps[name], networks=networks)
-        volume, password = name_volume(name), mount_password(name).name
-        has_volume = find_row(state, "volumes", stack, volume) is not None
+        volume, password = name_data_volume(name), make_password_mount(name).name
+        has_volume = find_row_by_name(state, "volumes", stack, volume) is not None
         if volume in volumes and not has_volume:
             labels = {**volumes[volume].labels, ENGINE_LABEL: settings.databases[name].engine}
             volumes[volume] = replace(volumes[volume], labels=labels)
             # For a managed PostgreSQL, the cluster sets up replication automatically.
-            if apps[name].database is None and (request := _request_protection(state, stack, volume)):
+            if apps[name].database is None and (request := _make_replication_request(state, stack, volume)):
                 policies.setdefault(volume, request)
-        if find_row(state, "secrets", stack, password) is None:
+        if find_row_by_name(state, "secrets", stack, password) is None:
             if has_volume:
                 raise Conflict(
                     f"database {name}: volume {volume} exists, but the secret with its password was deleted. Create it"
@@ -178,11 +180,11 @@ def _choose_networks(stack: str, present: Iterable[str], clients: Iterable[Workl
     return sorted(joined)
 
 
-def _request_protection(state: State, stack: str, volume: str) -> PolicyRequest | None:
+def _make_replication_request(state: State, stack: str, volume: str) -> PolicyRequest | None:
     if not (hosts := count_pool_hosts(state, stack)):
         return None
     copies = make_database_policy(
-        state, find_or_make_key(map_namespaces(state, "volumes"), stack, volume), hosts
+        state, find_or_make_key(make_namespace_lookup(state, "volumes"), stack, volume), hosts
     ).copies
     # Without an explicit number of copies, a replica is added when the cluster grows.
     return PolicyRequest(pooled=True, copies=copies if copies > 1 else None)

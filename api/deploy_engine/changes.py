@@ -10,16 +10,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import HOOK, ComposeContent, DesiredObjects, Owner
-from api.deploy_engine.moves import Endpoints, list_moving
+from api.deploy_engine.moves import RoutesAndPorts, list_moving
 from api.deploy_engine.notes import Note
-from api.deploy_engine.volume_policies import describe_policy, list_policy_changes
+from api.deploy_engine.volume_policies import list_policy_changes, to_policy_request
 from api.dispatch.batch import Operation
-from api.specs.image_pins import unpin
-from consensus.apply.naming import as_written
+from api.specs.image_pins import strip_image_digests
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_rollouts import find_running_deployment, find_target_spec
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.log.features import ENDING_APPS, STACK_STATES
-from consensus.model.anonymous_volume import upgraded
+from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.config_file import ConfigFile
@@ -33,16 +33,16 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
-from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped, list_ended_replicas
-from consensus.queries.apps.new_versions import awaits_version
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stacks.database_passwords import find_following_server
-from consensus.queries.stacks.migrations import needs_request
-from consensus.queries.volumes.data_holds import explain_hold, is_held
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped, list_ended_replicas
+from consensus.queries.apps.new_versions import has_pending_version
+from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.stacks.database_passwords import find_auto_rotating_server
+from consensus.queries.stacks.migrations import needs_explicit_rerun
+from consensus.queries.volumes.data_holds import explain_data_hold, is_held
 from consensus.queries.volumes.volume_groups import find_policy
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
 W = TypeVar("W", bound=WorkloadSpec)
@@ -83,7 +83,7 @@ class PlannedChange(Struct, frozen=True):
     follow_ups: tuple[Operation, ...] = ()
     warning: str = ""
 
-    def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> PlannedChange:
+    def with_spec_as_body(self, complete: Callable[[Any], WorkloadSpec]) -> PlannedChange:
         """Return a copy whose operation has `complete(spec)` as its body."""
         if self.operation is None or self.spec is None:
             return self
@@ -94,7 +94,7 @@ class Misplaced(Exception):
     """An object in the stack's namespace belongs to something else, or is missing. The message names the object."""
 
 
-def _refuse_foreign(kind: str, name: str, namespace: str, owner: Owner | None) -> Misplaced:
+def _make_ownership_error(kind: str, name: str, namespace: str, owner: Owner | None) -> Misplaced:
     return Misplaced(
         f"{kind} {name!r} of namespace {namespace!r} does not belong to the {owner}; "
         f"use another name or namespace, or delete that {kind} first"
@@ -127,7 +127,9 @@ def plan_changes(
     """
     present = {
         name: app
-        for name, app in _map_present(state, "apps", namespace, wanted.apps, owner if prune else None).items()
+        for name, app in _map_existing_workloads(
+            state, "apps", namespace, wanted.apps, owner if prune else None
+        ).items()
         if owner is None or owner.claims(app.spec.labels, is_wanted=name in wanted.apps)
     }
     yield from _plan_kind_changes(state, namespace, wanted, owner)
@@ -137,7 +139,7 @@ def plan_changes(
             if HOOK not in present[name].spec.labels:
                 yield PlannedChange("app", name, "delete", _make_operation("DELETE", f"/apps/{name}", namespace))
     yield from _plan_volumes(state, namespace, wanted)
-    contents = list(_plan_contents(state, namespace, wanted, same_secrets))
+    contents = list(_plan_secrets_and_configs(state, namespace, wanted, same_secrets))
     yield from contents
     yield from _plan_certificates(state, namespace, wanted)
     renewed = {(each.kind, each.name) for each in contents if each.verb == "update"}
@@ -148,18 +150,18 @@ def plan_changes(
         app = present.get(name)
         if app is None:
             if _find_key(state, "apps", namespace, name) in state.apps:
-                raise _refuse_foreign("app", name, namespace, owner)
+                raise _make_ownership_error("app", name, namespace, owner)
             yield PlannedChange("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
         if is_held(state, app.name):
-            yield PlannedChange("app", name, "none", warning=explain_hold(app.name))
+            yield PlannedChange("app", name, "none", warning=explain_data_hold(app.name))
             continue
-        planned = _plan_app(state, app, wanted, is_renewed=_mounts_renewed(spec, renewed))
+        planned = _plan_app(state, app, wanted, is_renewed=_mounts_updated_content(spec, renewed))
         if planned.verb == "none" and name in wanted.restarts:
             restart = _make_operation("POST", "/restart", namespace, {"name": name})
             planned = replace(planned, verb="restart", operation=restart)
         if name in moving and planned.spec is not None:
-            planned = replace(planned, release=_plan_release(state, app, moving[name]))
+            planned = replace(planned, release=_plan_endpoint_release(state, app, moving[name]))
         # If there is a new rollout, its result decides whether the failure is over.
         if dismisses and app.failed_rollout in state.deployments and not (planned.spec or planned.deployment_id):
             dismissal = _make_operation("POST", f"/deployments/{app.failed_rollout}/dismiss", namespace)
@@ -173,23 +175,23 @@ def _plan_kind_changes(
 ) -> Iterator[PlannedChange]:
     """Plan the deletion of `owner`'s apps that become jobs, and vice versa. An app and a job cannot share a name."""
     for kind, table, names in (("app", "apps", wanted.jobs), ("job", "jobs", wanted.apps)):
-        for name, row in _map_present(state, table, namespace, names, None).items():
+        for name, row in _map_existing_workloads(state, table, namespace, names, None).items():
             if owner is not None and owner.claims(row.spec.labels, is_wanted=False):
                 yield PlannedChange(kind, name, "delete", _make_operation("DELETE", f"/{table}/{name}", namespace))
 
 
-def _plan_release(state: State, app: App, moving: Endpoints) -> Operation:
+def _plan_endpoint_release(state: State, app: App, moving: RoutesAndPorts) -> Operation:
     """Plan an update that removes the `moving` domains and ports from an app.
 
     The update replaces no replicas, so the domains and ports are free within the same Raft log entry.
     """
-    spec = moving.remove_from(as_request(state, app.spec))
+    spec = moving.remove_from(to_request_spec(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
         spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
     return _make_operation("PUT", f"/apps/{short(app.name)}", app.spec.namespace, _make_body(spec))
 
 
-def pins_to_request(state: State, spec: W) -> W:
+def convert_pins_for_request(state: State, spec: W) -> W:
     """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
     A mount keeps an explicit version number only if that version still exists and is not the newest. The mount of an
@@ -198,19 +200,19 @@ def pins_to_request(state: State, spec: W) -> W:
 
     def name(table: str, mount: DataMount) -> DataMount:
         row = getattr(state, table).get(_find_key(state, table, spec.namespace, mount.name))
-        if mount.is_fixed:
+        if mount.has_fixed_version:
             return replace(mount, pinned=0)
         if row is None or mount.used_version not in row.versions or mount.used_version == row.version:
-            return _follow_newest(mount)
-        if table == "secrets" and find_following_server(state, row) is not None:
-            return _follow_newest(mount)
+            return _unpin_mount(mount)
+        if table == "secrets" and find_auto_rotating_server(state, row) is not None:
+            return _unpin_mount(mount)
         skipped = row.version if state.feature_level >= STACK_STATES else 0
         return replace(mount, pinned=0, version=mount.used_version, skipped=skipped)
 
     return data_uses.map_data_mounts(spec, name)
 
 
-def as_request(state: State, stored: W) -> W:
+def to_request_spec(state: State, stored: W) -> W:
     """Return the request spec that leaves a running app or job unchanged.
 
     A mount that is about to get a new version gets no version number, because it would otherwise keep the old version
@@ -219,12 +221,14 @@ def as_request(state: State, stored: W) -> W:
     app = state.apps.get(stored.name)
 
     def release(table: str, mount: DataMount) -> DataMount:
-        return _follow_newest(mount) if app is not None and awaits_version(state, app, table, mount) else mount
+        return _unpin_mount(mount) if app is not None and has_pending_version(state, app, table, mount) else mount
 
-    return pins_to_request(state, as_written(state, data_uses.map_data_mounts(stored, release), pins=True))
+    return convert_pins_for_request(
+        state, to_user_facing_spec(state, data_uses.map_data_mounts(stored, release), pins=True)
+    )
 
 
-def _follow_newest(mount: DataMount) -> DataMount:
+def _unpin_mount(mount: DataMount) -> DataMount:
     return replace(mount, pinned=0, version=None, skipped=0)
 
 
@@ -235,7 +239,7 @@ def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: boo
     # The number of replicas of a global app follows from the nodes.
     is_unsized = name in wanted.unsized or (spec.is_global and coming.is_global)
     resumes = wanted.starts and is_stopped(state, app) and (is_unsized or spec.replicas > 0)
-    replicas = (count_replicas_at_start(state, app) or 1) if resumes else coming.replicas
+    replicas = (count_replicas_before_stop(state, app) or 1) if resumes else coming.replicas
     starts = state.feature_level >= ENDING_APPS and (resumes or (wanted.starts and list_ended_replicas(state, app)))
     start = _make_operation("POST", f"/apps/{name}/start", namespace)
 
@@ -244,7 +248,7 @@ def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: boo
             return is_unsized or present.replicas == spec.replicas
         if wanted.pins:
             sized = replace(spec, replicas=present.replicas) if is_unsized else spec
-            return not is_renewed and _is_same(as_request(state, present), sized)
+            return not is_renewed and _is_same_spec(to_request_spec(state, present), sized)
         has_contents = not (is_renewed or any(_list_outdated_mounts(state, present)))
         return has_contents and is_present(state, present, spec, is_unsized=is_unsized)
 
@@ -256,8 +260,8 @@ def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: boo
         return PlannedChange("app", name, "none", deployment_id=None if deployment is None else deployment.id)
     if not resumes and deployment is not None and is_wanted(app.spec):
         rollback = _make_operation("POST", f"/deployments/{deployment.id}/rollback", namespace)
-        retries = (start,) if wanted.starts and spec.replicas and needs_request(state, app) else ()
-        after = as_written(state, app.spec)
+        retries = (start,) if wanted.starts and spec.replicas and needs_explicit_rerun(state, app) else ()
+        after = to_user_facing_spec(state, app.spec)
         return PlannedChange("app", name, "update", rollback, before=coming, after=after, follow_ups=retries)
     if is_unsized and not spec.is_global:
         spec = replace(spec, replicas=replicas)
@@ -302,13 +306,15 @@ def plan_deletions(
 
 
 def _list_owned(state: State, table: str, namespace: str, owner: Owner) -> list[Any]:
-    found = (row for label in owner.labels for row in list_labelled(state, table, namespace, label, owner.name))
+    found = (row for label in owner.labels for row in list_rows_by_label(state, table, namespace, label, owner.name))
     return list({row.name: row for row in found}.values())
 
 
-def _map_present(state: State, table: str, namespace: str, names: Iterable[str], owner: Owner | None) -> dict[str, Any]:
+def _map_existing_workloads(
+    state: State, table: str, namespace: str, names: Iterable[str], owner: Owner | None
+) -> dict[str, Any]:
     """Return the apps or jobs in `namespace` that have one of `names` or `owner`'s label, by unqualified name."""
-    home = map_namespaces(state, table)
+    home = make_namespace_lookup(state, table)
     keys = (key for name in names if (key := find_key(home, namespace, name)) is not None)
     owned = [] if owner is None else _list_owned(state, table, namespace, owner)
     return {short(row.name): row for row in (*owned, *(getattr(state, table)[key] for key in keys))}
@@ -337,7 +343,7 @@ def _plan_policies(
 def _plan_jobs(
     state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None, *, prune: bool
 ) -> Iterator[PlannedChange]:
-    present = _map_present(state, "jobs", namespace, wanted.jobs, owner if prune else None)
+    present = _map_existing_workloads(state, "jobs", namespace, wanted.jobs, owner if prune else None)
     if prune and owner is not None:
         for name, each in present.items():
             labels = each.spec.labels
@@ -347,18 +353,18 @@ def _plan_jobs(
     for name, spec in wanted.jobs.items():
         job = present.get(name)
         if job is not None and owner is not None and not owner.claims(job.spec.labels, is_wanted=True):
-            raise _refuse_foreign("job", name, namespace, owner)
+            raise _make_ownership_error("job", name, namespace, owner)
         if job is not None and name in wanted.repeated:
             yield PlannedChange("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
         if job is None or name in wanted.repeated:
             yield PlannedChange("job", name, "create", _make_operation("POST", "/jobs", namespace), spec)
             continue
-        if _is_same(as_written(state, job.spec), spec):
+        if _is_same_spec(to_user_facing_spec(state, job.spec), spec):
             yield PlannedChange("job", name, "none")
             continue
         update = _make_operation("PUT", f"/jobs/{name}", namespace)
         yield PlannedChange("job", name, "update", update, spec, before=job.spec, after=spec)
-        if _is_same(replace(as_written(state, job.spec), service_links=spec.service_links), spec):
+        if _is_same_spec(replace(to_user_facing_spec(state, job.spec), service_links=spec.service_links), spec):
             # The job was stored before `service_links` existed, and must not run again for it.
             continue
         # The update itself starts a job that was suspended and never ran.
@@ -374,7 +380,7 @@ def _plan_volumes(state: State, namespace: str, wanted: DesiredObjects) -> Itera
                 f" `hivemind volume create {name} --namespace {namespace}`"
             )
     updates = {
-        short(volume.name): _plan_policy(state, namespace, volume, request)
+        short(volume.name): _plan_volume_policy_update(state, namespace, volume, request)
         for volume, request in list_policy_changes(state, namespace, wanted)
     }
     for name, volume in wanted.volumes.items():
@@ -389,10 +395,10 @@ def _plan_volumes(state: State, namespace: str, wanted: DesiredObjects) -> Itera
     yield from updates.values()  # the volumes of individual replicas
 
 
-def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> PlannedChange:
+def _plan_volume_policy_update(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> PlannedChange:
     name, present = short(volume.name), find_policy(state, volume.name)
     update = _make_operation("PATCH", f"/volumes/{name}", namespace, _make_body(request))
-    before, after = describe_policy(present), describe_policy(request.apply_to(present))
+    before, after = to_policy_request(present), to_policy_request(request.apply_to(present))
     if present.auto_copies and request.copies == present.copies:
         # The file pins the number that Hivemind had chosen.
         before = replace(before, copies=None)
@@ -419,7 +425,7 @@ def describe_volume_differences(state: State, namespace: str, wanted: DesiredObj
             yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it already exists")
 
 
-def _mounts_renewed(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
+def _mounts_updated_content(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
     """Return whether `spec` mounts one of the `renewed` secrets or configs, and is updated when that changes."""
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
@@ -428,7 +434,7 @@ def _mounts_renewed(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool
     )
 
 
-def _plan_contents(
+def _plan_secrets_and_configs(
     state: State, namespace: str, wanted: DesiredObjects, same_secrets: Collection[str]
 ) -> Iterator[PlannedChange]:
     """Plan the changes of secrets and configs."""
@@ -485,7 +491,7 @@ def _has_content(state: State, row: ConfigFile, content: ComposeContent) -> bool
 
 
 def _find_key(state: State, table: str, namespace: str, name: str) -> str:
-    return find_or_make_key(map_namespaces(state, table), namespace, name)
+    return find_or_make_key(make_namespace_lookup(state, table), namespace, name)
 
 
 def _make_operation(method: str, path: str, namespace: str, body: Mapping[str, Any] | None = None) -> Operation:
@@ -519,19 +525,21 @@ def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
 def is_present(state: State, present: AppSpec, wanted: AppSpec, *, is_unsized: bool) -> bool:
     """Return whether the app already has the desired spec. If `is_unsized`, any number of replicas matches."""
     wanted = replace(wanted, replicas=present.replicas) if is_unsized else wanted
-    return _is_same(upgraded(as_written(state, present)), upgraded(wanted))
+    return _is_same_spec(upgrade_legacy_volumes(to_user_facing_spec(state, present)), upgrade_legacy_volumes(wanted))
 
 
-def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
+def _is_same_spec(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
     """Return whether two specs are equivalent.
 
     Image digests are compared only where `wanted` has them, because the cluster fills in the others.
     """
     digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
-    return _sort(unpin(present)) == _sort(unpin(wanted)) and all(new in ("", old) for old, new in digests)
+    return _sort_mounts_and_ports(strip_image_digests(present)) == _sort_mounts_and_ports(
+        strip_image_digests(wanted)
+    ) and all(new in ("", old) for old, new in digests)
 
 
-def _sort(spec: WorkloadSpec) -> WorkloadSpec:
+def _sort_mounts_and_ports(spec: WorkloadSpec) -> WorkloadSpec:
     """Sort a spec's mounts and ports, because a different order is no reason to replace a container."""
     return sort_keyed_lists(spec).map_side_containers(sort_keyed_lists)
 

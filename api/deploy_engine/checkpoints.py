@@ -8,22 +8,22 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.desired_state import HOOK
-from api.deploy_engine.stages import FirstStage, Plan, plan_adoption_stage
+from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
-from consensus.apply.naming import as_written
-from consensus.apply.stack_objects import list_succeeded, map_stopped
+from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.stack_objects import list_succeeded_one_shots, map_stopped_replica_counts
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.stacks.stack_deploys import (
     find_checkpoint,
-    find_row,
+    find_row_by_name,
     find_settings_version,
     is_broken,
     list_deploys,
 )
-from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -51,23 +51,25 @@ def make_checkpoint(
     `extends` says that the stack's existing checkpoint stays the rollback target. `has_more` says that further changes
     follow.
     """
-    if all(kind == "network-policy" for kind, _ in list_members(state, stack)):
+    if all(kind == "network-policy" for kind, _ in list_stack_objects(state, stack)):
         return None
-    names = list_names(planned)
+    names = list_changed_names(planned)
     known, is_changing = state.last_deploys.get(stack), any(names.values())
-    extends = extends or (is_of_run and _follows_failed_runs(state, stack))
+    extends = extends or (is_of_run and _is_from_failed_runs(state, stack))
     if known is not None and (extends or (known.is_open and not is_changing)):
-        found = replace(known, before=_merge(known.before, capture_objects(state, stack, names)))
+        found = replace(known, before=_merge_replaced_objects(known.before, capture_objects(state, stack, names)))
     elif is_changing or first is not None or has_more:
         earlier = None if known is None else known.before
         before = capture_objects(state, stack, names)
-        found = StackCheckpoint(stack=stack, id=make_id(), is_of_run=is_of_run, before=before, earlier=earlier)
+        found = StackCheckpoint(
+            stack=stack, id=make_checkpoint_id(), is_of_run=is_of_run, before=before, earlier=earlier
+        )
     else:
         return None
     return replace(found, is_open=first is not None, coming_ports={} if first is None else first.coming_ports)
 
 
-def _follows_failed_runs(state: State, stack: str) -> bool:
+def _is_from_failed_runs(state: State, stack: str) -> bool:
     """Return whether the stack's checkpoint was made by pipeline runs, none of whose deploys has served traffic.
 
     A successful run deletes the checkpoint, but a run that is superseded by a newer one ends before its deploy does.
@@ -77,17 +79,17 @@ def _follows_failed_runs(state: State, stack: str) -> bool:
     return known is not None and known.is_of_run and all(find_checkpoint(state, row) is None for row in served)
 
 
-def make_adoption_checkpoint(plan: Plan) -> StackCheckpoint:
+def make_adoption_checkpoint(plan: DeployPlan) -> StackCheckpoint:
     """Return the checkpoint for a first deploy that adopts a running Compose project.
 
     A rollback to it deletes the stack's services.
     """
-    before = capture_objects(plan.state, plan.stack, list_names(plan.changes))
+    before = capture_objects(plan.state, plan.stack, list_changed_names(plan.changes))
     coming = plan_adoption_stage(plan).coming_ports
-    return StackCheckpoint(stack=plan.stack, id=make_id(), is_open=True, before=before, coming_ports=coming)
+    return StackCheckpoint(stack=plan.stack, id=make_checkpoint_id(), is_open=True, before=before, coming_ports=coming)
 
 
-def make_id() -> str:
+def make_checkpoint_id() -> str:
     return RANDOM.randbytes(8).hex()
 
 
@@ -99,11 +101,11 @@ def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None
     known = state.last_deploys.get(stack)
     wanted = checkpoint or known
     if wanted is not None and wanted.failure is not None:
-        wanted = None if wanted.is_spent else replace(wanted, failure=None)
+        wanted = None if wanted.has_nothing_to_roll_back else replace(wanted, failure=None)
     return [] if wanted == known else [SetStackCheckpoint(stack, wanted)]
 
 
-def list_names(planned: Sequence[PlannedChange]) -> Names:
+def list_changed_names(planned: Sequence[PlannedChange]) -> Names:
     """Return the names of the objects that a plan creates, updates or deletes, except a Helm chart's hooks."""
     changes = [each for each in planned if each.verb in ("create", "update", "delete")]
     own = [each for each in changes if each.spec is None or HOOK not in each.spec.labels]
@@ -112,18 +114,18 @@ def list_names(planned: Sequence[PlannedChange]) -> Names:
 
 def capture_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
     """Capture the current state of the named objects."""
-    apps = {name: find_row(state, "apps", stack, name) for name in names["app"]}
-    jobs = {name: find_row(state, "jobs", stack, name) for name in names["job"]}
+    apps = {name: find_row_by_name(state, "apps", stack, name) for name in names["app"]}
+    jobs = {name: find_row_by_name(state, "jobs", stack, name) for name in names["job"]}
     files = find_files_secret(state, stack)
     return ReplacedObjects(
-        apps={name: app and as_written(state, app.spec, pins=True) for name, app in apps.items()},
-        jobs={name: job and as_written(state, job.unpaused_spec) for name, job in jobs.items()},
+        apps={name: app and to_user_facing_spec(state, app.spec, pins=True) for name, app in apps.items()},
+        jobs={name: job and to_user_facing_spec(state, job.unpaused_spec) for name, job in jobs.items()},
         policies={name: state.network_policies.get(name) for name in names["network-policy"]},
         down=[name for name, app in apps.items() if app is not None and is_broken(state, app)],
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
-        completed=sorted({*list_succeeded(state, stack), *_list_current_one_shots(state, stack)}),
-        stopped=map_stopped(state, stack),
+        completed=sorted({*list_succeeded_one_shots(state, stack), *_list_current_one_shots(state, stack)}),
+        stopped=map_stopped_replica_counts(state, stack),
         rendering=find_rendering(state, stack),
     )
 
@@ -136,14 +138,14 @@ def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
     if (current := find_current_deploy(state, stack)) is None:
         return
     for name in current.objects.completed:
-        app, proven = find_row(state, "apps", stack, name), current.objects.apps.get(name)
+        app, proven = find_row_by_name(state, "apps", stack, name), current.objects.apps.get(name)
         if app is None or proven is None:
             continue
-        if replace(as_written(state, app.spec, pins=True), replicas=proven.replicas) == proven:
+        if replace(to_user_facing_spec(state, app.spec, pins=True), replicas=proven.replicas) == proven:
             yield name
 
 
-def _merge(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:
+def _merge_replaced_objects(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:
     added = later.apps.keys() - known.apps.keys()
     return replace(
         known,

@@ -18,11 +18,11 @@ def find_ciphertext(wanted: DesiredObjects) -> list[Note]:
 
     Files that only contain some ciphertext are accepted, because an app may run SOPS itself.
     """
-    places = [place for place, text in _list_values(wanted) if _CIPHERTEXT.fullmatch(text)]
+    places = [place for place, text in _list_env_and_secret_values(wanted) if _CIPHERTEXT.fullmatch(text)]
     return [Note(place, _REFUSAL, refused=True) for place in places[:_MAX_REPORTED]]
 
 
-def _list_values(wanted: DesiredObjects) -> Iterator[tuple[str, str]]:
+def _list_env_and_secret_values(wanted: DesiredObjects) -> Iterator[tuple[str, str]]:
     for spec in wanted.workloads:
         for container in (spec, *spec.side_containers):
             yield from ((f"{spec.name}: variable {name}", text) for name, text in container.env.items())

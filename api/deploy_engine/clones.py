@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.previews import make_local
+from api.deploy_engine.previews import make_empty_local_volume
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.host_access import added_capabilities, host_access, loosening_options
+from consensus.model.host_access import added_capabilities, host_access, list_unsafe_security_options
 from consensus.model.job import JobSpec
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
@@ -38,9 +38,9 @@ def adapt_to_clone(state: State, namespace: str, wanted: DesiredObjects) -> Desi
     apps = {name: isolate_app(spec, source) for name, spec in wanted.apps.items()}
     jobs = {name: isolate_job(spec) for name, spec in wanted.jobs.items()}
     notes = [Note(namespace, f"it is a clone of {clone.source}, and stays isolated")]
-    notes += (note for name in apps for note in record_changes(wanted.apps[name], apps[name]))
-    notes += (note for name in jobs for note in record_changes(wanted.jobs[name], jobs[name]))
-    notes += (note for volume in wanted.volumes.values() for note in record_volume(volume))
+    notes += (note for name in apps for note in describe_isolation_changes(wanted.apps[name], apps[name]))
+    notes += (note for name in jobs for note in describe_isolation_changes(wanted.jobs[name], jobs[name]))
+    notes += (note for volume in wanted.volumes.values() for note in describe_volume_isolation(volume))
     volumes = {name: isolate_volume(volume) for name, volume in wanted.volumes.items()}
     return replace(wanted, apps=apps, jobs=jobs, volumes=volumes, certificates={}, notes=(*wanted.notes, *notes))
 
@@ -51,12 +51,16 @@ def isolate_app(spec: AppSpec, production: list[AppSpec]) -> AppSpec:
     ports = (port.unpublished if (port.host_port, port.protocol) in taken else port for port in spec.ports)
     routes = [route for route in spec.routes if route.domain not in domains]
     return replace(
-        _confine(spec), ports=list(dict.fromkeys(ports)), routes=routes, image_updates=None, without_copy="continue"
+        _strip_host_access(spec),
+        ports=list(dict.fromkeys(ports)),
+        routes=routes,
+        image_updates=None,
+        without_copy="continue",
     )
 
 
 def isolate_job(spec: JobSpec) -> JobSpec:
-    return replace(_confine(spec), suspended=spec.suspended or spec.schedule is not None)
+    return replace(_strip_host_access(spec), suspended=spec.suspended or spec.schedule is not None)
 
 
 def is_shared(volume: Volume) -> bool:
@@ -64,10 +68,10 @@ def is_shared(volume: Volume) -> bool:
 
 
 def isolate_volume(volume: Volume) -> Volume:
-    return make_local(volume) if is_shared(volume) else volume
+    return make_empty_local_volume(volume) if is_shared(volume) else volume
 
 
-def list_node_access(spec: WorkloadSpec) -> list[str]:
+def list_host_access_fields(spec: WorkloadSpec) -> list[str]:
     """Return the spec's fields that grant host access, ignoring mounts of the time zone files."""
     return [
         path
@@ -76,8 +80,8 @@ def list_node_access(spec: WorkloadSpec) -> list[str]:
     ]
 
 
-def record_changes(given: W, isolated: W) -> Iterator[Note]:
-    if fields := list_node_access(given):
+def describe_isolation_changes(given: W, isolated: W) -> Iterator[Note]:
+    if fields := list_host_access_fields(given):
         yield Note(given.name, f"a clone has no access to nodes, so it runs without {', '.join(fields)}")
     if isinstance(given, JobSpec) and given.schedule is not None and not given.suspended:
         yield Note(given.name, "its schedule is suspended in the clone")
@@ -90,18 +94,18 @@ def record_changes(given: W, isolated: W) -> Iterator[Note]:
             yield Note(given.name, f"the clone does not serve {', '.join(lost)}{', …' * bool(ports[5:])}")
 
 
-def record_volume(volume: Volume) -> Iterator[Note]:
+def describe_volume_isolation(volume: Volume) -> Iterator[Note]:
     if is_shared(volume):
         yield Note(f"volume {volume.name}", f"the clone has an empty local volume instead of type {volume.type}")
 
 
-def _confine(spec: W) -> W:
+def _strip_host_access(spec: W) -> W:
     mode = None if spec.network_mode == "host" else spec.network_mode
     spec = replace(spec, network_mode=mode, pid=None, ipc=None, priority_class="low-priority")
-    return _confine_container(spec).map_side_containers(_confine_container)
+    return _strip_container_privileges(spec).map_side_containers(_strip_container_privileges)
 
 
-def _confine_container(container: C) -> C:
+def _strip_container_privileges(container: C) -> C:
     return replace(
         container,
         binds=[],
@@ -110,5 +114,5 @@ def _confine_container(container: C) -> C:
         gpus=None,
         gpu_vendor=None,
         cap_add=[name for name in container.cap_add if not added_capabilities([name])],
-        security_opt=[option for option in container.security_opt if not loosening_options([option])],
+        security_opt=[option for option in container.security_opt if not list_unsafe_security_options([option])],
     )

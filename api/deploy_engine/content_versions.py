@@ -10,14 +10,14 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import PlannedChange, as_request
+from api.deploy_engine.changes import PlannedChange, to_request_spec
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.equivalence import GENERATED, ReadSecret
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.versions import Versioned, version_id
 from consensus.queries.apps.data_uses import FIELDS, list_data_mounts, list_users, map_data_mounts
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 Versions = dict[tuple[str, str], int]
@@ -25,38 +25,40 @@ Versions = dict[tuple[str, str], int]
 _KINDS = {"secrets": "secret", "config_files": "config-file"}
 
 
-def find_held_versions(state: State, stack: str, wanted: DesiredObjects, read: ReadSecret) -> Versions:
+def find_pinned_versions(state: State, stack: str, wanted: DesiredObjects, read: ReadSecret) -> Versions:
     """Return the older versions that a rollback has pinned the services to, if they have the desired contents.
 
     Writing the same content again would replace every container that mounts it, although nothing changes for them.
     """
     held = {}
     for table, name, content in _list_contents(wanted):
-        row = find_row(state, table, stack, name)
+        row = find_row_by_name(state, table, stack, name)
         if row is None or any(
             each.name == name for job in wanted.jobs.values() for each in list_data_mounts(job, table)
         ):
             continue
-        if not (version := _find_held_version(state, table, row, wanted)):
+        if not (version := _find_pinned_version(state, table, row, wanted)):
             continue
         value = (
             read(name, version) if table == "secrets" else state.config_versions[version_id(row.name, version)].content
         )
-        if value is not None and _is_content(value, content):
+        if value is not None and _matches_content(value, content):
             held[table, name] = version
     return held
 
 
-def keep_held_versions(state: State, stack: str, wanted: DesiredObjects, held: Versions) -> DesiredObjects:
+def keep_pinned_versions(state: State, stack: str, wanted: DesiredObjects, held: Versions) -> DesiredObjects:
     """Return `wanted` with its mounts pinned to the `held` versions, and without writing those contents again.
 
     The next new version replaces such a pin.
     """
 
     def hold(table: str, mount: DataMount) -> DataMount:
-        if (version := held.get((table, mount.name))) is None or mount.is_fixed:
+        if (version := held.get((table, mount.name))) is None or mount.has_fixed_version:
             return mount
-        return replace(mount, version=version, skipped=find_row(state, table, stack, mount.name).version, pinned=0)
+        return replace(
+            mount, version=version, skipped=find_row_by_name(state, table, stack, mount.name).version, pinned=0
+        )
 
     contents = {
         field: {name: each for name, each in getattr(wanted, field).items() if (table, name) not in held}
@@ -65,7 +67,7 @@ def keep_held_versions(state: State, stack: str, wanted: DesiredObjects, held: V
     return replace(wanted, apps={name: map_data_mounts(spec, hold) for name, spec in wanted.apps.items()}, **contents)
 
 
-def record_versions(
+def record_content_versions(
     state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], held: Versions
 ) -> DesiredObjects:
     """Return `wanted` with the secret and config versions after the deploy added to its `rendering` record.
@@ -76,7 +78,7 @@ def record_versions(
         return wanted
     written, versions = {(each.kind, each.name) for each in planned if each.operation}, dict(held)
     for table, name, _ in _list_contents(wanted):
-        row = find_row(state, table, stack, name)
+        row = find_row_by_name(state, table, stack, name)
         versions[table, name] = (0 if row is None else row.version) + ((_KINDS[table], name) in written)
     source = rendering.source
     for table, field in FIELDS.items():
@@ -94,7 +96,7 @@ def _list_contents(wanted: DesiredObjects) -> Iterator[tuple[str, str, ComposeCo
         )
 
 
-def _find_held_version(state: State, table: str, row: Versioned, wanted: DesiredObjects) -> int:
+def _find_pinned_version(state: State, table: str, row: Versioned, wanted: DesiredObjects) -> int:
     """Return the single older version that the services are pinned to, or 0.
 
     Also return 0 if an app or job outside this deploy would keep using the newest version.
@@ -103,8 +105,10 @@ def _find_held_version(state: State, table: str, row: Versioned, wanted: Desired
     for key in list_users(state, table, row.name):
         if (app := state.apps.get(key)) is None:
             return 0
-        mounts = (each for each in list_data_mounts(as_request(state, app.spec), table) if each.name == short(row.name))
-        for mount in (each for each in mounts if not each.is_fixed):
+        mounts = (
+            each for each in list_data_mounts(to_request_spec(state, app.spec), table) if each.name == short(row.name)
+        )
+        for mount in (each for each in mounts if not each.has_fixed_version):
             if mount.skipped:
                 versions.add(mount.used_version)
             elif short(key) not in wanted.apps:
@@ -112,6 +116,6 @@ def _find_held_version(state: State, table: str, row: Versioned, wanted: Desired
     return versions.pop() if len(versions) == 1 else 0
 
 
-def _is_content(value: bytes, content: ComposeContent) -> bool:
+def _matches_content(value: bytes, content: ComposeContent) -> bool:
     text = base64.b64encode(value).decode() if content.encoding == "base64" else value.decode(errors="surrogateescape")
     return text == content.content

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.added_database import SET_PASSWORD, name_password
-from consensus.model.added_database import name_volume as name_volume
+from consensus.model.added_database import SET_PASSWORD, name_password_secret
+from consensus.model.added_database import name_data_volume as name_data_volume
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.database_logins import LOGINS, Engine, name_reference, refer_to_password
+from consensus.model.database_logins import LOGINS, Engine, format_password_reference, name_password_reference
 from consensus.model.health_check import HealthCheck, TcpProbe
 from consensus.model.image import repository
 from consensus.model.mounts import DataMount, VolumeMount
@@ -80,12 +80,12 @@ _KINDS: Mapping[Engine, _ImageConventions] = {
 }
 
 
-def mount_password(database: str) -> DataMount:
+def make_password_mount(database: str) -> DataMount:
     """Return the secret mount that is needed to resolve references to the database's password."""
-    return DataMount(name=name_password(database), env=name_reference(database))
+    return DataMount(name=name_password_secret(database), env=name_password_reference(database))
 
 
-def get_default_variable(engine: Engine) -> str:
+def get_default_url_variable(engine: Engine) -> str:
     return _KINDS[engine].variable
 
 
@@ -95,15 +95,15 @@ def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
     A startup check suffices, because each of these servers opens its port only after initializing its data. There is no
     later health check, because a restart would not help a busy server, and MariaDB logs every probe.
     """
-    kind, password = _KINDS[engine], refer_to_password(database)
+    kind, password = _KINDS[engine], format_password_reference(database)
     spec = AppSpec(
         name=database,
         image=image,
         args=[word.format(password=password) for word in kind.args] or None,
         env={**kind.env, **dict.fromkeys(kind.password_variables, password)},
-        secrets=[mount_password(database)],
+        secrets=[make_password_mount(database)],
         ports=[Port(LOGINS[engine].port)],
-        volumes=[VolumeMount(name_volume(database), kind.directory)],
+        volumes=[VolumeMount(name_data_volume(database), kind.directory)],
         startup_check=HealthCheck(tcp=TcpProbe(), interval="2s", retries=1000),
         image_volumes="discard",
         stop_grace_period="1m",

@@ -34,7 +34,7 @@ class DecryptedValue(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 DecryptedValues = Annotated[list[DecryptedValue], Meta(max_length=5000)]
 
 
-def name_variables(decrypted: Iterable[DecryptedValue], release: str = "") -> dict[str, str]:
+def assign_variable_names(decrypted: Iterable[DecryptedValue], release: str = "") -> dict[str, str]:
     """Assign a secret variable name to each distinct decrypted value, skipping booleans and very short values.
 
     The names depend on the file or the Helm `release`, because several of those may define the same name in one

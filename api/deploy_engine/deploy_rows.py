@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.admission.host_access.privileged_containers import Author
+from api.admission.host_access.privileged_containers import RequestAuthor
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.held_services import find_applied_rendering
-from api.deploy_engine.stages import FirstStage, Plan
-from consensus.apply.naming import as_written
+from api.deploy_engine.stages import DeployPlan, FirstStage
+from consensus.apply.naming import to_user_facing_spec
 from consensus.commands import BeginStackDeploy, SetStackRendering
 from consensus.log.features import STORED_SOURCES
 from consensus.model.namespace import short
@@ -29,8 +29,13 @@ MEMBER_KINDS = {"app": "apps", "job": "jobs", "network-policy": "policies"}
 _IMAGE_FIELDS = ("image_digest", "image_architectures")
 
 
-def make_row(
-    plan: Plan, author: Author, source: DeploySource, *, deferred: Sequence[PlannedChange] = (), **fields: Any
+def make_deploy_record(
+    plan: DeployPlan,
+    author: RequestAuthor,
+    source: DeploySource,
+    *,
+    deferred: Sequence[PlannedChange] = (),
+    **fields: Any,
 ) -> StackDeploy:
     """Build the record of the stack's next deploy. `fields` are additional fields of the record."""
     identity, newest = author.identity, find_newest_deploy(plan.state, plan.stack)
@@ -50,7 +55,7 @@ def make_row(
     )
 
 
-def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[PlannedChange] = ()) -> BeginStackDeploy:
+def plan_deploy_start(plan: DeployPlan, row: StackDeploy, pending: Sequence[PlannedChange] = ()) -> BeginStackDeploy:
     """Return the command that stores the deploy record `row`. `pending` are the changes left for a later batch."""
     objects: dict[str, dict[str, Any]] = {field: {} for field in MEMBER_KINDS.values()}
     for each in pending:
@@ -70,7 +75,7 @@ def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[PlannedChange] = 
     )
 
 
-def plan_rendering(plan: Plan, first: FirstStage | None = None) -> list[SetStackRendering]:
+def plan_rendering_write(plan: DeployPlan, first: FirstStage | None = None) -> list[SetStackRendering]:
     """Return the command that stores the plan's rendered specs, or only the part that its `first` stage applies."""
     state, rendering = plan.state, find_applied_rendering(plan)
     if state.feature_level < STORED_SOURCES:
@@ -112,7 +117,7 @@ def describe_changes(
 def _list_changed_fields(state: State, planned: PlannedChange) -> tuple[str, ...]:
     if not (isinstance(planned.before, WorkloadSpec) and isinstance(planned.after, WorkloadSpec)):
         return ()
-    before, after = as_written(state, planned.before), planned.after
+    before, after = to_user_facing_spec(state, planned.before), planned.after
     if not after.image_digest:
         before = replace(before, image_digest="", image_architectures=after.image_architectures)
     names = (name for name in after.__struct_fields__ if getattr(before, name) != getattr(after, name))

@@ -17,16 +17,16 @@ from api.deploy_engine.changes import (
     plan_changes,
     plan_deletions,
 )
-from api.deploy_engine.content_versions import find_held_versions, keep_held_versions, record_versions
+from api.deploy_engine.content_versions import find_pinned_versions, keep_pinned_versions, record_content_versions
 from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.digests import plan_with_digests
-from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
-from api.deploy_engine.equivalence import keep_equivalent
+from api.deploy_engine.endpoints import adapt_port_modes, downgrade_networking
+from api.deploy_engine.equivalence import keep_equivalent_specs
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, dry_run_plan, execute
-from api.deploy_engine.fields import PlanFields
+from api.deploy_engine.fields import PlanFieldDiffer
 from api.deploy_engine.layer_data import warn_of_layer_data
 from api.deploy_engine.losses import warn_of_losses
-from api.deploy_engine.missing_secrets import refuse_unresolved
+from api.deploy_engine.missing_secrets import refuse_unresolved_secrets
 from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
@@ -35,21 +35,21 @@ from api.deploy_engine.reverts import warn_of_lost_routes, warn_of_manual_change
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import plan_settings
-from api.deploy_engine.stages import Plan
-from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, predict_stops, submit
+from api.deploy_engine.stages import DeployPlan
+from api.deploy_engine.submission import UNRECORDED, SubmitOptions, check_service_replacements, must_queue, submit
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.takeovers import warn_of_takeovers
 from api.deploy_engine.volume_policies import describe_policy_effects
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Overtaken, translate_refusal
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.specs import data_body
-from api.specs.anonymous_data import warn_of_loss
-from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
+from api.specs.anonymous_data import warn_of_anonymous_volumes
+from api.specs.engine_warnings import warn_of_domain_port_conflicts, warn_of_ignored_settings
 from api.specs.port_warnings import warn_of_host_mode
-from api.specs.secret_values import has_value
-from api.views.guard_warnings import warn_of_placement
+from api.specs.secret_values import secret_has_value
+from api.views.guard_warnings import warn_of_unenforced_placement
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.log.features import (
     ANONYMOUS_VOLUMES,
@@ -59,11 +59,11 @@ from consensus.log.features import (
     PROJECT_MOUNTS,
     WHOLE_DEPLOYS,
 )
-from consensus.model.anonymous_volume import downgraded
+from consensus.model.anonymous_volume import downgrade_anonymous_volumes
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
-from consensus.outcomes import refuse_level
-from consensus.queries.namespaces import map_namespaces
+from consensus.outcomes import refuse_feature_level
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -86,7 +86,7 @@ async def deploy(
     prune: bool = False,
     dry_run: bool = False,
     follows_hooks: bool = False,
-    submission: Submission = UNRECORDED,
+    submission: SubmitOptions = UNRECORDED,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
     """Render a stack's files with its settings, and apply the resulting creates, updates and deletes atomically.
@@ -103,7 +103,7 @@ async def deploy(
     Raises:
         ApiError: the desired state is invalid, or a change was rejected. Nothing was changed.
     """
-    seen = check_request(call, namespace, submission)
+    seen = check_deploy_allowed(call, namespace, submission)
     # Hooks and manually applied manifests are only part of a stack.
     is_whole = owner is not None and (prune or (owner.label == STACK_LABEL and submission.is_recorded))
     labels = {owner.label: owner.name} if owner is not None and is_whole else None
@@ -114,7 +114,7 @@ async def deploy(
     more = {**_plan_stored_settings(call, namespace, wanted), **more}
     options = {"dry_run": dry_run, "follows_hooks": follows_hooks}
     done = await commit(call, whole, image_warnings, more, owner=owner, submission=submission, **options)
-    if not _is_of_stack(call, owner) or (previous := provenance.previous) is None:
+    if not _is_stack_deploy(call, owner) or (previous := provenance.previous) is None:
         return done
     reverts = await trio.to_thread.run_sync(warn_of_manual_changes, whole.state, previous, whole.changes)
     losses = await trio.to_thread.run_sync(lambda: warn_of_losses(whole, previous, dry_run=dry_run))
@@ -123,12 +123,12 @@ async def deploy(
 
 async def commit(
     call: Call,
-    whole: Plan,
+    whole: DeployPlan,
     image_warnings: Sequence[str],
     more: Mapping[str, Operation],
     *,
     owner: Owner | None,
-    submission: Submission,
+    submission: SubmitOptions,
     dry_run: bool,
     follows_hooks: bool = False,
 ) -> Deployed:
@@ -138,13 +138,15 @@ async def commit(
         # First, because a caller may only want to know whether the user has the permissions.
         await dry_run_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
     of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
-    of_layers = await warn_of_layer_data(call, whole) if _is_of_stack(call, owner) else []
+    of_layers = await warn_of_layer_data(call, whole) if _is_stack_deploy(call, owner) else []
     if dry_run:
-        fields = await _prepare_fields(call, state, namespace, wanted, planned)
-        objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
-        done = Deployed(objects, await predict_stops(call, whole, submission) if _is_of_stack(call, owner) else [])
+        fields = await _make_field_differ(call, state, namespace, wanted, planned)
+        objects = await trio.to_thread.run_sync(lambda: [_describe_planned_change(each, fields) for each in planned])
+        done = Deployed(
+            objects, await check_service_replacements(call, whole, submission) if _is_stack_deploy(call, owner) else []
+        )
         done.warnings.extend(each.warning for each in planned if each.warning)
-    elif _is_of_stack(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
+    elif _is_stack_deploy(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
         done = await submit(call, whole, submission, more)
     else:
         done = await execute(call, planned, more)
@@ -152,15 +154,15 @@ async def commit(
     # Networks declared in a file already get a note, and the other services are in their stack's default network.
     ignored = [
         *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
-        *warn_of_placement(call.state, specs),
-        *warn_of_domain_ports(call, specs),
+        *warn_of_unenforced_placement(call.state, specs),
+        *warn_of_domain_port_conflicts(call, specs),
         *warn_of_host_mode(call.state, specs),
-        *await warn_of_loss(call, state, wanted.apps.values()),
+        *await warn_of_anonymous_volumes(call, state, wanted.apps.values()),
     ]
     of_images = [*image_warnings, *call.image_warnings]
-    outdated = warn_of_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
+    outdated = warn_of_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_permission("jobs")).holds)
     notes = [*warn_of_takeovers(namespace, planned), *wanted.notes, *outdated]
-    lost = warn_of_lost_routes(state, namespace, planned) if _is_of_stack(call, owner) else ()
+    lost = warn_of_lost_routes(state, namespace, planned) if _is_stack_deploy(call, owner) else ()
     reverts = await trio.to_thread.run_sync(list, lost)
     warnings = [*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
     return replace(done, warnings=[*of_layers, *warnings])
@@ -179,14 +181,14 @@ def _plan_stored_settings(call: Call, namespace: str, wanted: DesiredObjects) ->
     return plan_settings(call, namespace, wanted.settings)
 
 
-def _is_of_stack(call: Call, owner: Owner | None) -> bool:
+def _is_stack_deploy(call: Call, owner: Owner | None) -> bool:
     return owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
 
 
-def check_request(call: Call, namespace: str, submission: Submission = UNRECORDED) -> State:
+def check_deploy_allowed(call: Call, namespace: str, submission: SubmitOptions = UNRECORDED) -> State:
     """Raise `ApiError` if the cluster or the user cannot deploy. Return the state that rendering starts from."""
     if call.state.feature_level < NAMES_PER_NAMESPACE:
-        raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan reveals which apps exist, and whether their variables have the given values.
     call.identity.authorise_in(VIEW_ENV, namespace)
     submission.check(call.state)
@@ -202,16 +204,16 @@ async def prepare(
     owner: Owner | None,
     prune: bool = False,
     dry_run: bool = False,
-    submission: Submission = UNRECORDED,
-) -> tuple[Plan, list[str]]:
+    submission: SubmitOptions = UNRECORDED,
+) -> tuple[DeployPlan, list[str]]:
     """Return the plan that applies the rendered objects, and the warnings about its images. Raises `ApiError`.
 
-    `seen` is the result of `check_request`.
+    `seen` is the result of `check_deploy_allowed`.
     """
     stage = submission.stage
-    if _is_of_stack(call, owner):
-        wanted = wanted.label_contents({STACK_LABEL: namespace})
-    await trio.to_thread.run_sync(refuse_unresolved, call.state, namespace, wanted)
+    if _is_stack_deploy(call, owner):
+        wanted = wanted.label_secrets_and_configs({STACK_LABEL: namespace})
+    await trio.to_thread.run_sync(refuse_unresolved_secrets, call.state, namespace, wanted)
     if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
@@ -228,11 +230,11 @@ async def prepare(
         # Do not repeat the starts and restarts that the first stage has already triggered.
         wanted = replace(wanted, starts=False, restarts=frozenset(), repeated=frozenset())
     if call.state.feature_level < ANONYMOUS_VOLUMES:
-        wanted = replace(wanted, apps={name: downgraded(spec) for name, spec in wanted.apps.items()})
-    wanted = adapt_port_modes(call.state, adapt_endpoints(call.state, wanted))
+        wanted = replace(wanted, apps={name: downgrade_anonymous_volumes(spec) for name, spec in wanted.apps.items()})
+    wanted = adapt_port_modes(call.state, downgrade_networking(call.state, wanted))
     if call.state.feature_level < PROJECT_MOUNTS:
         wanted = downgrade_mounts(wanted)
-    same_secrets = await _find_same_secrets(call, namespace, wanted)
+    same_secrets = await _find_unchanged_secrets(call, namespace, wanted)
     dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(DISMISS).holds(namespace)
     state = call.state
     newest = find_newest_deploy(state, namespace)
@@ -250,19 +252,21 @@ async def prepare(
             raise Conflict(str(error)) from None
 
     read = partial(_read_secret, call, state, namespace)
-    if held := await trio.to_thread.run_sync(find_held_versions, state, namespace, wanted, read):
-        wanted = await trio.to_thread.run_sync(keep_held_versions, state, namespace, wanted, held)
+    if held := await trio.to_thread.run_sync(find_pinned_versions, state, namespace, wanted, read):
+        wanted = await trio.to_thread.run_sync(keep_pinned_versions, state, namespace, wanted, held)
     pinned = await plan_with_digests(call, namespace, wanted, plan, owner=owner, stage=stage)
     wanted, planned = record_digests(pinned.wanted), pinned.planned
-    if (kept := await trio.to_thread.run_sync(keep_equivalent, state, namespace, wanted, planned, read)) is not wanted:
+    if (
+        kept := await trio.to_thread.run_sync(keep_equivalent_specs, state, namespace, wanted, planned, read)
+    ) is not wanted:
         wanted, planned = kept, await trio.to_thread.run_sync(plan, kept)
-    wanted = await trio.to_thread.run_sync(record_versions, state, namespace, wanted, planned, held)
+    wanted = await trio.to_thread.run_sync(record_content_versions, state, namespace, wanted, planned, held)
 
     def complete(planned: Sequence[PlannedChange]) -> list[PlannedChange]:
-        return [each.complete_body(lambda spec: spec) for each in planned]
+        return [each.with_spec_as_body(lambda spec: spec) for each in planned]
 
     planned = await trio.to_thread.run_sync(complete, planned)
-    return Plan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted))), pinned.warnings
+    return DeployPlan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted))), pinned.warnings
 
 
 def _read_secret(call: Call, state: State, namespace: str, name: str, version: int) -> bytes | None:
@@ -275,21 +279,21 @@ def _read_secret(call: Call, state: State, namespace: str, name: str, version: i
         return None
 
 
-async def _find_same_secrets(call: Call, namespace: str, wanted: DesiredObjects) -> set[str]:
+async def _find_unchanged_secrets(call: Call, namespace: str, wanted: DesiredObjects) -> set[str]:
     """Return the names of the secrets that already have the desired value."""
     same = set()
     for name, content in wanted.secrets.items():
-        row = call.state.secrets.get(find_or_make_key(map_namespaces(call.state, "secrets"), namespace, name))
+        row = call.state.secrets.get(find_or_make_key(make_namespace_lookup(call.state, "secrets"), namespace, name))
         if row is not None and content.content is not None:
             value = await data_body.read(f"secrets.{name}", content.content, content.encoding)
-            if has_value(call, row, value):
+            if secret_has_value(call, row, value):
                 same.add(name)
     return same
 
 
-async def _prepare_fields(
+async def _make_field_differ(
     call: Call, state: State, namespace: str, wanted: DesiredObjects, planned: Sequence[PlannedChange]
-) -> PlanFields:
+) -> PlanFieldDiffer:
     """Build the field differ for a dry run, with the file contents to show and the secret values to redact."""
     renewed = {(_TABLES[each.kind], each.name) for each in planned if each.kind in _TABLES and each.verb == "update"}
     files = {
@@ -300,7 +304,7 @@ async def _prepare_fields(
     values: set[bytes] = set()
     for name, content in wanted.secrets.items():
         values.add(await data_body.read(f"secrets.{name}", content.content or "", content.encoding))
-        row = state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), namespace, name))
+        row = state.secrets.get(find_or_make_key(make_namespace_lookup(state, "secrets"), namespace, name))
         if row is None:
             continue
         for version in row.versions:
@@ -309,10 +313,10 @@ async def _prepare_fields(
                 values.add(call.deps.secret_values.open(state, row.name, version))
     may_read = call.identity.reach(_READ_FILES).holds(namespace)
     texts = {value.decode(errors="replace").strip() for value in values}
-    return PlanFields(state, renewed, files if may_read else None, texts)
+    return PlanFieldDiffer(state, renewed, files if may_read else None, texts)
 
 
-def _describe_plan(planned: PlannedChange, fields: PlanFields) -> DeployedObject:
+def _describe_planned_change(planned: PlannedChange, fields: PlanFieldDiffer) -> DeployedObject:
     return replace(describe_object(planned), fields=fields.describe(planned))
 
 
@@ -329,11 +333,11 @@ async def delete(
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
     planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]
     planned = list(dict.fromkeys(planned))
-    state, workloads = call.state, map_namespaces(call.state, "apps", "jobs")
-    refuse_other_users(
+    state, workloads = call.state, make_namespace_lookup(call.state, "apps", "jobs")
+    refuse_volumes_in_use(
         state,
         [
-            find_or_make_key(map_namespaces(state, "volumes"), namespace, each.name)
+            find_or_make_key(make_namespace_lookup(state, "volumes"), namespace, each.name)
             for each in planned
             if each.kind == "volume"
         ],
@@ -342,7 +346,7 @@ async def delete(
     return (await execute(call, planned, more)).objects
 
 
-def refuse_other_users(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
+def refuse_volumes_in_use(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
     """Raise `Conflict` if one of `volumes` is used by an app or job that is not in `deleted`. Both hold row keys.
 
     This check is needed because volumes that are deleted together with their apps are force-deleted while the

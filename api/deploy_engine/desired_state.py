@@ -10,12 +10,12 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.http.body import list_values_at
+from api.http.body import list_allowed_values_at
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
-from consensus.model.pattern_errors import reword_pattern
+from consensus.model.pattern_errors import reword_regex_error
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume import Volume
@@ -145,7 +145,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
 
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
 
-    def label_contents(self, labels: Mapping[str, str]) -> DesiredObjects:
+    def label_secrets_and_configs(self, labels: Mapping[str, str]) -> DesiredObjects:
         """Return a copy with `labels` on all secrets and configs.
 
         Only the secrets and configs that a deploy creates get the labels.
@@ -184,8 +184,8 @@ def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) ->
         return msgspec.convert(value, kind, strict=False)
     except msgspec.ValidationError as error:
         message, _, path = str(error).partition(" - at `$")
-        message, path = reword_pattern(message), path.removesuffix("`")
-        if choices := list_values_at(kind, path.removeprefix(".")):
+        message, path = reword_regex_error(message), path.removesuffix("`")
+        if choices := list_allowed_values_at(kind, path.removeprefix(".")):
             message = f"{message}: expected one of {', '.join(map(str, choices))}"
         notes.append(Note(f"{place}{path}", message[:1].lower() + message[1:], refused=True))
         return None

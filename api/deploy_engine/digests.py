@@ -15,7 +15,7 @@ from api.deploy_engine.stages import Stage
 from api.dispatch.call import Call
 from api.specs import image_pins
 from api.specs.identical_images import keep_digests_if_identical
-from api.specs.image_pins import W, list_followed_images, list_unresolved_images
+from api.specs.image_pins import W, list_tags_to_refresh, list_unresolved_images
 from api.specs.parallel_image_lookup import run_for_each
 from api.specs.retained_digests import RunningImages, changes_only_routes, is_from_catalog
 from consensus.apply.stack_rollouts import find_target_spec
@@ -25,10 +25,10 @@ from consensus.model.image import ImageFound
 from consensus.model.image_pin import digests_by_image
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _SHARED = "is a new image, which all services with this tag get, since one of them is new or has changed"
 _NOT_FOLLOWED = "was not looked up, because only routes change; deploy again to get its newest image"
@@ -56,27 +56,27 @@ async def plan_with_digests(
     `plan` is a blocking function that returns the changes for a desired state.
     """
     state, pulls, requested = call.state, wanted.pulls, wanted
-    stored = await trio.to_thread.run_sync(list, _list_stored(state, namespace, wanted, owner))
+    stored = await trio.to_thread.run_sync(list, _list_existing_specs(state, namespace, wanted, owner))
     running = await trio.to_thread.run_sync(RunningImages, state, stored)
 
     def keeps(spec: WorkloadSpec) -> bool:
         return stage == "last" or requested.pins or (not pulls and is_from_catalog(state, spec))
 
     def pin_known(spec: W) -> W:
-        held = image_pins.pin_held_images(state, [spec], namespace).resolved
-        spec = running.pin(spec, _select_built(state, namespace, held), retries=True)
+        held = image_pins.resolve_from_cluster_registry(state, [spec], namespace).resolved
+        spec = running.pin(spec, _select_built_images(state, namespace, held), retries=True)
         return running.pin(running.keep(spec) if keeps(spec) else spec, held, retries=pulls)
 
     # In threads, because hundreds of apps would block the event loop for too long.
     wanted = await trio.to_thread.run_sync(_map_specs, wanted, pin_known)
     planned = await trio.to_thread.run_sync(plan, wanted)
-    rerouted = set() if pulls else await trio.to_thread.run_sync(_list_rerouted, state, planned)
+    rerouted = set() if pulls else await trio.to_thread.run_sync(_list_route_only_changes, state, planned)
     changed = {each.name: each.spec for each in planned if each.spec is not None and each.name not in rerouted}
     followed, warnings = [spec for spec in wanted.workloads if not keeps(spec)], []
     if rerouted and not changed:
-        warnings += [f"{tag}: {_NOT_FOLLOWED}" for tag in dict.fromkeys(list_followed_images(followed))]
+        warnings += [f"{tag}: {_NOT_FOLLOWED}" for tag in dict.fromkeys(list_tags_to_refresh(followed))]
         followed = []
-    fresh = await image_pins.refresh(call, followed, namespace, is_for_all=pulls)
+    fresh = await image_pins.refresh_digests(call, followed, namespace, is_for_all=pulls)
     # Look up all images at once. Otherwise, each operation would wait for its own.
     tags = [
         tag
@@ -95,7 +95,7 @@ async def plan_with_digests(
         return running.keep(spec) if spec.name in rerouted else spec
 
     pinned = await trio.to_thread.run_sync(_map_specs, wanted, pin_found)
-    pinned = await _keep_identical(call, requested, pinned, stored)
+    pinned = await _keep_digests_of_same_images(call, requested, pinned, stored)
     for tag in moved:
         if any(digests_by_image(spec).get(tag) == pins.resolved[tag] for spec in pinned.workloads):
             warnings.append(f"{tag}: {_SHARED}")
@@ -104,7 +104,7 @@ async def plan_with_digests(
     return PinnedPlan(pinned, planned, [*warnings, *running.warnings, *fresh.warnings, *pins.warnings])
 
 
-async def _keep_identical(
+async def _keep_digests_of_same_images(
     call: Call, requested: DesiredObjects, pinned: DesiredObjects, stored: Sequence[WorkloadSpec]
 ) -> DesiredObjects:
     apps, jobs = dict(pinned.apps), dict(pinned.jobs)
@@ -124,22 +124,24 @@ async def _keep_identical(
     return replace(pinned, apps=apps, jobs=jobs)
 
 
-def _list_stored(state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None) -> Iterator[WorkloadSpec]:
+def _list_existing_specs(
+    state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None
+) -> Iterator[WorkloadSpec]:
     """Yield the specs of the existing apps and jobs that are in `wanted` or belong to `owner`."""
     for table, names in (("jobs", wanted.jobs), ("apps", wanted.apps)):
-        home, rows = map_namespaces(state, table), getattr(state, table)
+        home, rows = make_namespace_lookup(state, table), getattr(state, table)
         named = [rows[key] for name in names if (key := find_key(home, namespace, name)) is not None]
-        owned = [] if owner is None else list_labelled(state, table, namespace, owner.label, owner.name)
+        owned = [] if owner is None else list_rows_by_label(state, table, namespace, owner.label, owner.name)
         for row in {each.name: each for each in (*owned, *named)}.values():
             yield find_target_spec(state, row) if isinstance(row, App) else row.spec
 
 
-def _select_built(state: State, namespace: str, held: Mapping[str, ImageFound]) -> dict[str, ImageFound]:
+def _select_built_images(state: State, namespace: str, held: Mapping[str, ImageFound]) -> dict[str, ImageFound]:
     """Return the images in `held` that were built from the project's files. The deploy must use exactly these."""
     return {tag: held[tag] for tag in held if (version := state.find_held_image(tag, namespace)) and version.made_from}
 
 
-def _list_rerouted(state: State, planned: Sequence[PlannedChange]) -> set[str]:
+def _list_route_only_changes(state: State, planned: Sequence[PlannedChange]) -> set[str]:
     return {
         each.name
         for each in planned

@@ -14,10 +14,10 @@ from consensus.queries.network.endpoints import STABLE_ADDRESSES
 from consensus.store.state import State
 
 
-def adapt_endpoints(state: State, wanted: DesiredObjects) -> DesiredObjects:
+def downgrade_networking(state: State, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` without the routing and addressing features that the cluster lacks, with notes on the effects."""
     wanted = _adapt_routes(state, wanted)
-    notes = (*wanted.notes, *_check_addresses(state, wanted))
+    notes = (*wanted.notes, *_list_address_notes(state, wanted))
     if state.feature_level >= STABLE_ADDRESSES:
         return replace(wanted, notes=notes)
     return replace(
@@ -52,14 +52,14 @@ def adapt_port_modes(state: State, wanted: DesiredObjects) -> DesiredObjects:
     apps = {
         name: replace(spec, ports=[replace(port, mode="ingress") for port in spec.ports])
         for name, spec in wanted.apps.items()
-        if spec.has_host_mode
+        if spec.has_host_mode_port
     }
     message = "published on all nodes, without the client's address: deploy again when all nodes are upgraded"
     notes = (Note(f"{name}.ports", message) for name in apps)
     return replace(wanted, apps={**wanted.apps, **apps}, notes=(*wanted.notes, *notes))
 
 
-def _check_addresses(state: State, wanted: DesiredObjects) -> Iterator[Note]:
+def _list_address_notes(state: State, wanted: DesiredObjects) -> Iterator[Note]:
     if not any(map(state.filters_packets, state.nodes)):
         for name, spec in wanted.apps.items():
             if spec.endpoint_mode is not None:
@@ -68,7 +68,7 @@ def _check_addresses(state: State, wanted: DesiredObjects) -> Iterator[Note]:
     if state.feature_level >= STABLE_ADDRESSES:
         return
     has_services = any(spec.virtual_services for spec in wanted.apps.values())
-    has_peers = len(wanted.apps) > 1 and any(spec.own_endpoint_mode for spec in wanted.apps.values())
+    has_peers = len(wanted.apps) > 1 and any(spec.effective_endpoint_mode for spec in wanted.apps.values())
     if has_services or has_peers:
         variables = "; variables such as NAME_SERVICE_HOST are not set" if has_services else ""
         yield Note(

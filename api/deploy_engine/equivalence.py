@@ -12,11 +12,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import PlannedChange, as_request
+from api.deploy_engine.changes import PlannedChange, to_request_spec
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.substitutions import is_variable_mount, list_references_of, map_texts
-from api.specs.image_pins import unpin
-from consensus.apply.manual_changes import follow_newest, normalize
+from api.deploy_engine.substitutions import is_variable_mount, list_references_of, map_expandable_strings
+from api.specs.image_pins import strip_image_digests
+from consensus.apply.manual_changes import strip_cluster_filled_fields, unpin_versions
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.image_pin import digests_by_image
@@ -26,7 +26,7 @@ from consensus.model.spec_merge import apply_changes, list_differences
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
 from consensus.queries.apps.new_versions import find_new_versions
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]
@@ -37,7 +37,7 @@ _IN_PLACE = ("routes", "ports", "replicas")
 _WITH_REFERENCES = EXPANDED_FIELDS | {"secrets", "sidecars", "init_containers"}
 
 
-def keep_equivalent(
+def keep_equivalent_specs(
     state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], read: ReadSecret
 ) -> DesiredObjects:
     """Return `wanted` with each equivalent service's spec replaced by the running one.
@@ -45,9 +45,11 @@ def keep_equivalent(
     If there is no such service, return the same object.
     """
     updates = (each for each in planned if each.verb == "update" and each.spec is not None)
-    running = {each.name: as_request(state, each.before) for each in updates if isinstance(each.before, WorkloadSpec)}
+    running = {
+        each.name: to_request_spec(state, each.before) for each in updates if isinstance(each.before, WorkloadSpec)
+    }
     # Let the deploy itself roll out a rotated secret, so that its success includes that rollout.
-    apps = {name: find_row(state, "apps", stack, name) for name in running.keys() & wanted.apps.keys()}
+    apps = {name: find_row_by_name(state, "apps", stack, name) for name in running.keys() & wanted.apps.keys()}
     running = {
         name: live for name, live in running.items() if name not in apps or not find_new_versions(state, apps[name])
     }
@@ -55,16 +57,16 @@ def keep_equivalent(
     same = {name for name, live in running.items() if _is_equivalent(live, specs[name], wanted, read)}
     written = {(each.kind, each.name) for each in planned if each.kind in ("secret", "config-file") and each.operation}
     # A new version of a secret or config file replaces the containers anyway.
-    same = {name for name in same if written.isdisjoint(_list_data(running[name]))}
+    same = {name for name in same if written.isdisjoint(_list_secrets_and_configs(running[name]))}
     if not same:
         return wanted
-    forms = {name: replace(running[name], **_select_in_place(running[name], specs[name])) for name in same}
+    forms = {name: replace(running[name], **_select_in_place_fields(running[name], specs[name])) for name in same}
     rendering = wanted.rendering
     if rendering is not None:
         rendering = replace(
             rendering, apps=_record(rendering.apps, specs, forms), jobs=_record(rendering.jobs, specs, forms)
         )
-    unchanged = (name for name in same & wanted.apps.keys() if _has_same_traffic(forms[name], running[name]))
+    unchanged = (name for name in same & wanted.apps.keys() if _has_same_routes_and_ports(forms[name], running[name]))
     return replace(
         wanted,
         apps={name: forms.get(name, spec) for name, spec in wanted.apps.items()},
@@ -74,7 +76,7 @@ def keep_equivalent(
     )
 
 
-def _select_in_place(live: WorkloadSpec, spec: WorkloadSpec) -> dict[str, Any]:
+def _select_in_place_fields(live: WorkloadSpec, spec: WorkloadSpec) -> dict[str, Any]:
     """Return the desired values of the fields that need no new containers, keeping the items in their running order."""
     if not (isinstance(live, AppSpec) and isinstance(spec, AppSpec)):
         return {}
@@ -82,21 +84,21 @@ def _select_in_place(live: WorkloadSpec, spec: WorkloadSpec) -> dict[str, Any]:
     return {name: getattr(changed, name) for name in _IN_PLACE}
 
 
-def _has_same_traffic(form: Any, live: Any) -> bool:
+def _has_same_routes_and_ports(form: Any, live: Any) -> bool:
     return bool((form.routes, form.ports) == (live.routes, live.ports))
 
 
 def _record(rendered: Mapping[str, Any], specs: Mapping[str, Any], forms: Mapping[str, Any]) -> dict[str, Any]:
     """Apply the kept running specs to the recorded rendering, so that they do not look like manual changes."""
     return {
-        name: apply_changes(spec, follow_newest(specs[name]), follow_newest(forms[name]), lambda *_: True)
+        name: apply_changes(spec, unpin_versions(specs[name]), unpin_versions(forms[name]), lambda *_: True)
         if name in forms
         else spec
         for name, spec in rendered.items()
     }
 
 
-def _list_data(spec: WorkloadSpec) -> set[tuple[str, str]]:
+def _list_secrets_and_configs(spec: WorkloadSpec) -> set[tuple[str, str]]:
     kinds = (("secret", "secrets"), ("config-file", "config_files"))
     return {(kind, mount.name) for kind, table in kinds for mount in data_uses.list_data_mounts(spec, table)}
 
@@ -105,11 +107,14 @@ def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: DesiredObject
     running = digests_by_image(live)
     if any(found.digest and running.get(tag) != found for tag, found in digests_by_image(spec).items()):
         return False
-    old, new = replace(live, **_select_in_place(live, spec)), spec
+    old, new = replace(live, **_select_in_place_fields(live, spec)), spec
     if _count_references(old) < _count_references(new):
         # A plain value is becoming a secret, which is a real change.
         return False
-    if any(path[0] not in _WITH_REFERENCES for path in list_differences(normalize(old), normalize(new))):
+    if any(
+        path[0] not in _WITH_REFERENCES
+        for path in list_differences(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new))
+    ):
         return False
 
     def read_running(mount: DataMount) -> bytes | None:
@@ -120,7 +125,7 @@ def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: DesiredObject
         is_new = mount.version is None and content is not None and content.encoding == "text"
         return (content.content or "").encode() if content is not None and is_new else read_running(mount)
 
-    resolved = _resolve(old, read_running), _resolve(new, read_wanted)
+    resolved = _expand_secret_references(old, read_running), _expand_secret_references(new, read_wanted)
     return None not in resolved and not any(list_differences(*resolved))
 
 
@@ -128,7 +133,7 @@ def _count_references(spec: WorkloadSpec) -> int:
     return sum(len(list_references_of(container)) for _, container in spec.containers)
 
 
-def _resolve(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> WorkloadSpec | None:
+def _expand_secret_references(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> WorkloadSpec | None:
     """Return the spec with its secret references expanded, for comparison, or None if a value is unknown."""
     generated = (each for each in data_uses.list_data_mounts(spec, "secrets") if each.name.startswith(GENERATED))
     values = {mount.name: read(mount) for mount in generated}
@@ -145,7 +150,7 @@ def _resolve(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> W
             for each in container.secrets
             if not is_variable_mount(each)
         ]
-        return replace(map_texts(container, lambda text: expand(text, variables)), secrets=mounts)
+        return replace(map_expandable_strings(container, lambda text: expand(text, variables)), secrets=mounts)
 
     resolved: WorkloadSpec = resolve(spec).map_side_containers(resolve)
-    return unpin(resolved)
+    return strip_image_digests(resolved)

@@ -46,7 +46,7 @@ class Deployed(Struct, frozen=True):
     deploy: int | None = None
 
 
-def list_steps(planned: Sequence[PlannedChange]) -> list[tuple[str, Operation]]:
+def list_named_operations(planned: Sequence[PlannedChange]) -> list[tuple[str, Operation]]:
     """Return the plan's operations in execution order, each with a name for messages, such as ``app web``."""
     steps = [
         *((each, each.release) for each in planned),
@@ -59,7 +59,7 @@ def list_steps(planned: Sequence[PlannedChange]) -> list[tuple[str, Operation]]:
 async def dry_run_plan(
     call: Call, planned: Sequence[PlannedChange], more: Mapping[str, Operation] = {}, *, applied: bool = True
 ) -> None:
-    if steps := [*list_steps(permit_generated_secrets(call, planned)), *more.items()]:
+    if steps := [*list_named_operations(permit_generated_secrets(call, planned)), *more.items()]:
         await dry_run_atomically(
             call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied
         )
@@ -72,7 +72,7 @@ async def execute(
 
     `records` update the deploy history. The result includes the warnings about volumes.
     """
-    steps = [*list_steps(permit_generated_secrets(call, planned)), *more.items()]
+    steps = [*list_named_operations(permit_generated_secrets(call, planned)), *more.items()]
     operations, titles = (
         [operation for _, operation in steps],
         [*(title for title, _ in steps), *(["deploy"] * len(records))],

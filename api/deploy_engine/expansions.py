@@ -6,27 +6,27 @@ from collections.abc import Iterator, Mapping
 
 from api.deploy_engine.settings_patch import StackSettingsChange, VariableChange, VariableChanges
 from api.http.errors import Conflict, InvalidRequest
-from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, list_names, look_up
+from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, list_referenced_variables, look_up
 from consensus.model.stack_settings import StackSettings
 
 
-def needs_database_variables(body: StackSettingsChange) -> bool:
+def uses_newer_variable_fields(body: StackSettingsChange) -> bool:
     """Return whether the request uses a field that older nodes would ignore in the stored settings."""
-    changes = (each for _, variables in _list_changes(body) for each in variables.values())
+    changes = (each for _, variables in _list_variable_changes(body) for each in variables.values())
     flagged = any(isinstance(each, VariableChange) and (each.expand or each.override_database) for each in changes)
     return flagged or any(each.database and each.database.applies_password for each in body.services.values())
 
 
-def check_expansions(body: StackSettingsChange, present: StackSettings, changed: StackSettings) -> None:
+def check_variable_references(body: StackSettingsChange, present: StackSettings, changed: StackSettings) -> None:
     """Check that all references between variables resolve after the change.
 
     Raises `InvalidRequest` if a new value refers to an unknown variable, and `Conflict` if the change would break an
     existing reference.
     """
-    before = set(_list_unknown(present))
-    for service, name, unknown in _list_unknown(changed):
+    before = set(_list_unresolved_references(present))
+    for service, name, unknown in _list_unresolved_references(changed):
         place = f"services.{service}.variables.{name}" if service else f"variables.{name}"
-        if name in dict(_list_changes(body)).get(service, ()):
+        if name in dict(_list_variable_changes(body)).get(service, ()):
             known = [key.removeprefix(FALLBACK_PREFIX) for key in changed.database_variables][:30]
             raise InvalidRequest(
                 f"{place}: expected the name of a stack variable that is not expanded itself, or of an added database's"
@@ -34,7 +34,7 @@ def check_expansions(body: StackSettingsChange, present: StackSettings, changed:
             )
         if (service, name, unknown) not in before:
             raise Conflict(f"{place}: it names {unknown}, which would be gone or expanded; change or unset it first")
-    for service, variables in _list_changes(body):
+    for service, variables in _list_variable_changes(body):
         own = changed.get_service(service).variables if service else changed.variables
         for name in (name for name in variables if name in own and own[name].expands and own[name].is_secret):
             raise InvalidRequest(f"variables: {name} is secret, and cannot be expanded; set it with --no-secret")
@@ -45,19 +45,19 @@ def check_expansions(body: StackSettingsChange, present: StackSettings, changed:
             raise InvalidRequest(f"variables.{name}.override_database: expected a database's variable ({expected})")
 
 
-def _list_changes(body: StackSettingsChange) -> Iterator[tuple[str, VariableChanges]]:
+def _list_variable_changes(body: StackSettingsChange) -> Iterator[tuple[str, VariableChanges]]:
     """Yield each service with its changed variables. "" stands for the stack-level variables."""
     yield "", body.variables
     yield from ((name, each.variables) for name, each in body.services.items())
 
 
-def _list_unknown(settings: StackSettings) -> Iterator[tuple[str, str, str]]:
+def _list_unresolved_references(settings: StackSettings) -> Iterator[tuple[str, str, str]]:
     """Yield (service, variable, referenced name) for each reference that has no value."""
     scopes: list[tuple[str, Mapping[str, str]]] = [("", settings.unexpanded_variables)]
     known = settings.file_variables
     for service, variables in (*scopes, *((name, known) for name in settings.services)):
         for name, each in (settings.get_service(service).variables if service else settings.variables).items():
-            for other in list_names(each.value) if each.expands else ():
+            for other in list_referenced_variables(each.value) if each.expands else ():
                 # The files would see another expanded variable, and not the database's URL of that name.
                 is_hidden = not service and other != name and other in settings.variables and other not in variables
                 if is_hidden or look_up(other, variables) is None:
@@ -71,7 +71,7 @@ def warn_of_kept_urls(body: StackSettingsChange, rendered: StackSettings) -> Ite
     have its `hidden` field filled in.
     """
     for database, added in rendered.databases.items():
-        clients = [name for name in sorted(rendered.hidden) if database in rendered.list_connections(name)]
+        clients = [name for name in sorted(rendered.hidden) if database in rendered.get_database_connections(name)]
         if clients and body.variables.get(added.variable) is not None:
             yield (
                 f"{added.variable} stays the URL of database {database} in {', '.join(clients)}; to replace it, repeat"

@@ -17,25 +17,27 @@ from api.deploy_engine.desired_state import convert_or_note
 from api.deploy_engine.notes import Note
 from api.deploy_engine.settings_patch import ServiceChange, SpecEdit, StackSettingsChange
 from api.http.errors import InvalidRequest, NotFound
-from consensus.apply.manual_changes import normalize
+from consensus.apply.manual_changes import strip_cluster_filled_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
-from consensus.model.spec_merge import Path, list_differences, name_variable_mount
+from consensus.model.spec_merge import Path, list_differences, make_env_mount_key
 from consensus.model.spec_patch import (
     IDENTITY_FIELDS,
     FieldValue,
+    format_dotted_path,
     format_patch,
-    is_named_by,
-    name_path,
+    get_value_at_path,
+    matches_dotted_name,
     parse_patch,
-    read_path,
 )
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import ServiceSettings, StackSettings
 
 
-def resolve_fields(body: StackSettingsChange, settings: StackSettings, source: StoredSource) -> StackSettingsChange:
+def resolve_field_edits(
+    body: StackSettingsChange, settings: StackSettings, source: StoredSource
+) -> StackSettingsChange:
     """Return the request with `edit` resolved, and with `patch` and `unset` naming individual stored entries.
 
     Raises `ApiError` if the request is invalid.
@@ -45,18 +47,20 @@ def resolve_fields(body: StackSettingsChange, settings: StackSettings, source: S
         if change.patch or change.unset or change.edit is not None:
             own = settings.get_service(name)
             base = None if own.extends else own.spec or specs.get(name)
-            services[name] = _resolve(f"services.{name}", change, own, base)
+            services[name] = _resolve_service_change(f"services.{name}", change, own, base)
     return replace(body, services=services)
 
 
-def _resolve(place: str, change: ServiceChange, own: ServiceSettings, base: AppSpec | JobSpec | None) -> ServiceChange:
+def _resolve_service_change(
+    place: str, change: ServiceChange, own: ServiceSettings, base: AppSpec | JobSpec | None
+) -> ServiceChange:
     saved = [each.path for each in own.list_fields()]
-    for name in (name for name in change.unset if not any(is_named_by(path, name) for path in saved)):
-        known = ", ".join(map(name_path, saved[:30])) or "none"
+    for name in (name for name in change.unset if not any(matches_dotted_name(path, name) for path in saved)):
+        known = ", ".join(map(format_dotted_path, saved[:30])) or "none"
         raise NotFound(f"{place}.unset: there is no setting {name[:300]!r}; the service has these: {known}")
-    unset = {path for path in saved if any(is_named_by(path, name) for name in change.unset)}
-    entries = parse_patch(change.patch) if change.edit is None else _compare(f"{place}.edit", change.edit)
-    secret: dict[Path, Path] = {("secrets", name_variable_mount(key)): ("env", key) for key in own.variables}
+    unset = {path for path in saved if any(matches_dotted_name(path, name) for name in change.unset)}
+    entries = parse_patch(change.patch) if change.edit is None else _diff_spec_edit(f"{place}.edit", change.edit)
+    secret: dict[Path, Path] = {("secrets", make_env_mount_key(key)): ("env", key) for key in own.variables}
     kept = []
     for each in entries:
         if each.value is not None:
@@ -67,7 +71,7 @@ def _resolve(place: str, change: ServiceChange, own: ServiceSettings, base: AppS
         unset |= replaced
         # If the value came only from a setting, do not store its removal: that would hide what the files add there
         # later.
-        is_only_saved = bool(replaced) and base is not None and read_path(base, each.path) in (None, [], {})
+        is_only_saved = bool(replaced) and base is not None and get_value_at_path(base, each.path) in (None, [], {})
         if not is_only_saved and each.path != ("replicas",):
             kept.append(each)
 
@@ -88,19 +92,19 @@ def _resolve(place: str, change: ServiceChange, own: ServiceSettings, base: AppS
         routes=[*routes, *change.routes],
         replicas=values["replicas"].get("replicas", change.replicas),
         patch=format_patch(patch),
-        unset=sorted(name_path(path) for path in unset if path in stored or path[0] == "routes"),
+        unset=sorted(format_dotted_path(path) for path in unset if path in stored or path[0] == "routes"),
         edit=None,
     )
 
 
-def _compare(place: str, edit: SpecEdit) -> list[FieldValue]:
+def _diff_spec_edit(place: str, edit: SpecEdit) -> list[FieldValue]:
     before, after = _read_spec(f"{place}.before", edit.before), _read_spec(f"{place}.after", edit.after)
     if type(before) is not type(after):
         raise InvalidRequest(f"{place}.after: expected the same kind as `before`; use `patch` to set a schedule")
     if isinstance(after, AppSpec) and isinstance(before, AppSpec) and (after.is_global or after.autoscale is not None):
         after = replace(after, replicas=before.replicas)
     paths = (path for path in list_differences(before, after) if path[0] not in IDENTITY_FIELDS)
-    return [FieldValue(path, read_path(after, path)) for path in paths]
+    return [FieldValue(path, get_value_at_path(after, path)) for path in paths]
 
 
 def _read_spec(place: str, given: Mapping[str, Any]) -> AppSpec | JobSpec:
@@ -109,7 +113,7 @@ def _read_spec(place: str, given: Mapping[str, Any]) -> AppSpec | JobSpec:
     spec = convert_or_note(given, JobSpec, place, notes) if is_job else convert_or_note(given, AppSpec, place, notes)
     if spec is None:
         raise InvalidRequest(str(notes[0]))
-    return normalize(spec)
+    return strip_cluster_filled_fields(spec)
 
 
 _ONLY_OF_JOBS = frozenset(JobSpec.__struct_fields__).difference(AppSpec.__struct_fields__)

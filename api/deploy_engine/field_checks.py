@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.settings_patch import ServiceChange, StackSettingsChange
-from api.dispatch.call import refuse_problems
+from api.dispatch.call import raise_for_problems
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.job import JobSpec
-from consensus.model.spec_patch import apply_patch, name_path, parse_patch
+from consensus.model.spec_patch import apply_patch, format_dotted_path, parse_patch
 from consensus.model.stack_settings import ServiceSettings, StackSettings
 
 _PROTECTED_DATABASE_FIELDS = {
@@ -27,12 +27,12 @@ _DEPENDENT_FIELDS = ("memswap_limit", "gpu_vendor", "without_copy", "pre_stop", 
 """Fields whose validity depends on other fields, which the files may set."""
 
 
-def check_fields(body: StackSettingsChange, settings: StackSettings, running: DesiredObjects) -> None:
+def check_patches_and_extends(body: StackSettingsChange, settings: StackSettings, running: DesiredObjects) -> None:
     """Raise `InvalidRequest` unless the request's patches and extensions are valid.
 
     `settings` must already include the request's changes.
     """
-    refuse_problems(
+    raise_for_problems(
         (f"services.{name}.{field}", text)
         for name, change in body.services.items()
         for field, text in _list_problems(name, change, settings, running)
@@ -47,23 +47,23 @@ def _list_problems(
     if extensions and (change.spec is None or change.extends):
         yield "extends" if change.extends else "spec", f"{', '.join(extensions)} extends {name}; change that first"
     if change.extends:
-        yield from (("extends", text) for text in _check_parent(change.extends, settings, running))
+        yield from (("extends", text) for text in _check_extended_service(change.extends, settings, running))
     if own.database is not None and own.spec is not None and change.patch:
-        yield from _check_database(own, own.spec)
+        yield from _check_database_patch(own, own.spec)
     spec = _find_spec(name, own, running)
-    _, unused = apply_patch(spec or _make_placeholder(name, own), parse_patch(change.patch))
+    _, unused = apply_patch(spec or _make_placeholder_spec(name, own), parse_patch(change.patch))
     for path in unused if spec is not None or own.extends else ():
         advice = "; add a cron job with `extends`" * (path == ("schedule",))
         kind = "a job" if isinstance(spec, JobSpec) or own.has_schedule else "this service"
-        yield f"patch.{name_path(path)}", f"expected none, because {kind} has no such field{advice}"
+        yield f"patch.{format_dotted_path(path)}", f"expected none, because {kind} has no such field{advice}"
     if not running.has_service(own.extends or name) and own.spec is None:
         # Otherwise the first deploy would be refused, long after the mistake.
-        patched, _ = apply_patch(_make_placeholder(name, own), own.patch)
+        patched, _ = apply_patch(_make_placeholder_spec(name, own), own.patch)
         named = change.patch.keys() - _DEPENDENT_FIELDS
-        yield from ((f"patch.{path}", text) for path, text in patched.problems() if _name_field(path) in named)
+        yield from ((f"patch.{path}", text) for path, text in patched.problems() if _get_top_level_field(path) in named)
 
 
-def _name_field(path: str) -> str:
+def _get_top_level_field(path: str) -> str:
     return path.partition(".")[0].partition("[")[0]
 
 
@@ -75,12 +75,12 @@ def _find_spec(name: str, own: ServiceSettings, running: DesiredObjects) -> AppS
     return None if own.extends else own.spec or running.specs.get(name)
 
 
-def _make_placeholder(name: str, own: ServiceSettings) -> AppSpec | JobSpec:
+def _make_placeholder_spec(name: str, own: ServiceSettings) -> AppSpec | JobSpec:
     app = AppSpec(name=name, image=name, ports=[Port(80)])
     return extend_service(name, app, own) if own.extends or own.has_schedule else app
 
 
-def _check_parent(parent: str, settings: StackSettings, running: DesiredObjects) -> Iterator[str]:
+def _check_extended_service(parent: str, settings: StackSettings, running: DesiredObjects) -> Iterator[str]:
     own = settings.get_service(parent)
     known = sorted(name for name in running.specs.keys() - settings.databases if not settings.get_service(name).extends)
     if own.extends:
@@ -91,7 +91,7 @@ def _check_parent(parent: str, settings: StackSettings, running: DesiredObjects)
         yield f"expected one of {', '.join(known[:20])}, got {parent!r}"
 
 
-def _check_database(own: ServiceSettings, spec: AppSpec) -> Iterator[tuple[str, str]]:
+def _check_database_patch(own: ServiceSettings, spec: AppSpec) -> Iterator[tuple[str, str]]:
     patched, _ = apply_patch(spec, own.patch)
     for field, reason in _PROTECTED_DATABASE_FIELDS.items():
         if getattr(patched, field) != getattr(spec, field):

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
 from api.views.differences import FieldChange, compare_files, compare_values
-from consensus.apply.naming import as_written
-from consensus.model.anonymous_volume import upgraded
+from consensus.apply.naming import to_user_facing_spec
+from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import AppSpec
 from consensus.model.config_file import ConfigFile
 from consensus.model.container import HIDDEN
@@ -24,7 +24,7 @@ _MIN_REDACTED_LENGTH = 8
 """Shorter secret values are not redacted inside other text, because they could match by chance."""
 
 
-class PlanFields:
+class PlanFieldDiffer:
     """Computes the field-level changes of one plan.
 
     Args:
@@ -55,12 +55,15 @@ class PlanFields:
     def describe(self, planned: PlannedChange) -> list[FieldChange]:
         """Return the changed fields of an updated object, or an empty list for any other change."""
         changes = self._compare(planned) if planned.verb == "update" else ()
-        return [replace(each, old=self._hide(each.old), new=self._hide(each.new)).shorten() for each in changes]
+        return [
+            replace(each, old=self._redact_secrets(each.old), new=self._redact_secrets(each.new)).shorten()
+            for each in changes
+        ]
 
     def _compare(self, planned: PlannedChange) -> Iterator[FieldChange]:
         before, after = planned.before, planned.after
         if isinstance(before, WorkloadSpec) and isinstance(after, WorkloadSpec):
-            yield from _compare_specs(as_written(self._state, before), after)
+            yield from _compare_specs(to_user_facing_spec(self._state, before), after)
             if isinstance(before, AppSpec) and planned.spec is not None:
                 yield from self._compare_versions(before, after)
         elif isinstance(before, ConfigFile) and self._files is not None:
@@ -92,7 +95,7 @@ class PlanFields:
     def _read(self, key: str, version: int) -> bytes:
         return self._state.config_versions[version_id(key, version)].content
 
-    def _hide(self, text: str | None) -> str | None:
+    def _redact_secrets(self, text: str | None) -> str | None:
         if not text:
             return text
         if text in self._secret_values:
@@ -106,8 +109,8 @@ def _compare_specs(before: WorkloadSpec, after: WorkloadSpec) -> Iterator[FieldC
     """Yield the differences between two specs, ignoring the fields that the cluster fills in."""
     if isinstance(before, AppSpec) and isinstance(after, AppSpec):
         before, after = (
-            upgraded(before),
-            upgraded(replace(after, replicas=before.replicas) if after.is_global else after),
+            upgrade_legacy_volumes(before),
+            upgrade_legacy_volumes(replace(after, replicas=before.replicas) if after.is_global else after),
         )
     for change in compare_values(before, after):
         last = change.field.rpartition(".")[2]

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -36,11 +36,11 @@ def assign_free_ports(state: State, namespace: str, wanted: DesiredObjects) -> D
     names = sorted(name for name, ports in wanted.unnumbered_ports.items() if ports and name in wanted.apps)
     if not names:
         return wanted
-    given = {number for spec in wanted.apps.values() for number in _list_numbers(spec)}
-    taken = given | _list_unindexed(state)
+    given = {number for spec in wanted.apps.values() for number in _list_node_ports(spec)}
+    taken = given | _list_other_used_ports(state)
     apps, notes = dict(wanted.apps), list(wanted.notes)
     for name in names:
-        earlier, ports = _map_earlier(state, namespace, name, given), list(apps[name].ports)
+        earlier, ports = _map_assigned_ports(state, namespace, name, given), list(apps[name].ports)
         places: dict[Port, list[int]] = {}
         for i, port in enumerate(ports):
             places.setdefault(port, []).append(i)
@@ -48,8 +48,8 @@ def assign_free_ports(state: State, namespace: str, wanted: DesiredObjects) -> D
         for port in wanted.unnumbered_ports[name]:
             if not (own := places.get(port.unpublished)):
                 continue
-            kept = earlier.get(_get_purpose(port))
-            number = kept.pop(0) if kept else _find_free(state, f"{namespace}/{name}", port, taken)
+            kept = earlier.get(_get_port_identity(port))
+            number = kept.pop(0) if kept else _find_free_port(state, f"{namespace}/{name}", port, taken)
             if number is None:
                 problem = f"no port from {FREE_PORTS[0]} to {FREE_PORTS[-1]} is free for {port.container_port}"
                 refusal = Note(f"{name}.ports", f"{problem}: name the ports of the nodes", refused=True)
@@ -58,11 +58,11 @@ def assign_free_ports(state: State, namespace: str, wanted: DesiredObjects) -> D
             chosen.append(replace(port, host_port=number))
             ports[own.pop(0)] = chosen[-1]
         apps[name] = replace(apps[name], ports=ports)
-        notes += [Note(f"{name}.ports", _describe(chosen))] if chosen else []
+        notes += [Note(f"{name}.ports", _describe_assigned_ports(chosen))] if chosen else []
     return replace(wanted, apps=apps, notes=tuple(notes))
 
 
-def _list_numbers(spec: AppSpec) -> Iterator[_Number]:
+def _list_node_ports(spec: AppSpec) -> Iterator[_Number]:
     yield from spec.published_addresses
     yield from ((port.port, port.protocol) for port in spec.bound_ports)
 
@@ -70,34 +70,36 @@ def _list_numbers(spec: AppSpec) -> Iterator[_Number]:
 def _is_stored(state: State, number: _Number) -> bool:
     """Return whether an app or a service already uses the port."""
     indexes = (state.app_by_host_port, state.apps_by_host_address, state.service_by_host_port)
-    return any(number in index for index in indexes) or bool(state.get_members(lookups.APPS_BY_BOUND_PORT, number))
+    return any(number in index for index in indexes) or bool(state.get_indexed_keys(lookups.APPS_BY_BOUND_PORT, number))
 
 
-def _list_unindexed(state: State) -> set[_Number]:
+def _list_other_used_ports(state: State) -> set[_Number]:
     """Return the ports used by rollouts in progress, by the daemons, or by other programs on the nodes."""
     apps = (state.apps[name] for name in state.changing_apps)
-    used = {number for app in apps if app.rollout for number in _list_numbers(find_target_spec(state, app))}
+    used = {number for app in apps if app.rollout for number in _list_node_ports(find_target_spec(state, app))}
     for node in state.nodes.values():
         used.update((port.port, port.protocol) for port in node.taken_ports)
         used.update(((node.facts.api_port, "tcp"), (node.facts.peer_port, "tcp"), (node.facts.peer_port, "udp")))
     return used
 
 
-def _get_purpose(port: Port) -> _Purpose:
+def _get_port_identity(port: Port) -> _Purpose:
     return port.container_port, port.protocol, port.service, port.service_port
 
 
-def _map_earlier(state: State, namespace: str, name: str, given: Collection[_Number]) -> dict[_Purpose, list[int]]:
+def _map_assigned_ports(
+    state: State, namespace: str, name: str, given: Collection[_Number]
+) -> dict[_Purpose, list[int]]:
     """Return the app's current ports in `FREE_PORTS`, except those that the file explicitly assigns (`given`)."""
-    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), namespace, name))
+    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), namespace, name))
     earlier: dict[_Purpose, list[int]] = {}
-    for port in () if app is None else as_written(state, find_target_spec(state, app)).ports:
+    for port in () if app is None else to_user_facing_spec(state, find_target_spec(state, app)).ports:
         if port.host_port is not None and port.host_port in FREE_PORTS and (port.host_port, port.protocol) not in given:
-            earlier.setdefault(_get_purpose(port), []).append(port.host_port)
+            earlier.setdefault(_get_port_identity(port), []).append(port.host_port)
     return earlier
 
 
-def _find_free(state: State, app: str, port: Port, taken: Collection[_Number]) -> int | None:
+def _find_free_port(state: State, app: str, port: Port, taken: Collection[_Number]) -> int | None:
     """Return a free node port, or None.
 
     The search starts at a hash of the app's name plus the container port, so that a dry run shows the same port as the
@@ -109,7 +111,7 @@ def _find_free(state: State, app: str, port: Port, taken: Collection[_Number]) -
     return next((number for number in unclaimed if not _is_stored(state, (number, port.protocol))), None)
 
 
-def _describe(ports: list[Port]) -> str:
+def _describe_assigned_ports(ports: list[Port]) -> str:
     shown = [f"{port.container_port} at {port.published}" for port in ports[:_MAX_SHOWN]]
     more = f" and {len(ports) - len(shown)} more" if len(ports) > len(shown) else ""
     return f"published on free ports of the nodes, which later deploys keep: {', '.join(shown)}{more}"

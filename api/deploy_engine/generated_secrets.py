@@ -12,13 +12,13 @@ from urllib.parse import parse_qs, urlsplit
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.render.settings import map_generated_secrets
 from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.substitutions import mount_variable, name_references
+from api.deploy_engine.substitutions import make_variable_mount, map_secret_references
 from api.dispatch.batch import RecordWrite
 from api.dispatch.call import Call
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
@@ -33,11 +33,11 @@ def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> li
     """
     load = cache(partial(load_settings, call))
     for stack in {each.spec.namespace for each in planned if each.spec is not None}:
-        if call.identity.reach(VIEW_ENV).holds(stack) and not call.identity.reach(get_read_need("secrets")).holds(
+        if call.identity.reach(VIEW_ENV).holds(stack) and not call.identity.reach(get_read_permission("secrets")).holds(
             stack
         ):
-            passwords = (mount_password(name).name for name in load(stack).databases)
-            call.usable_secrets |= {(stack, name) for name in (*_map_values(load(stack)), *passwords)}
+            passwords = (make_password_mount(name).name for name in load(stack).databases)
+            call.usable_secrets |= {(stack, name) for name in (*_map_permitted_values(load(stack)), *passwords)}
 
     def permit(change: PlannedChange) -> PlannedChange:
         operation = change.operation
@@ -46,7 +46,7 @@ def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> li
         (stack,) = parse_qs(urlsplit(operation.path).query)["namespace"]
         if call.identity.reach(RequiredPermission(Access.OPERATE, f"secrets:{change.verb}")).holds(stack):
             return change
-        value = _map_values(load(stack)).get(change.name)
+        value = _map_permitted_values(load(stack)).get(change.name)
         if value is None or (operation.body["value"], operation.body["encoding"]) != (value, "text"):
             return change
         write = RecordWrite(operation.method, operation.path, operation.body, permission=VIEW_ENV.permission)
@@ -55,9 +55,11 @@ def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> li
     return list(map(permit, planned))
 
 
-def _map_values(settings: StackSettings) -> dict[str, str]:
+def _map_permitted_values(settings: StackSettings) -> dict[str, str]:
     """Return the values that the stack's services may receive, by secret name."""
     # Files get neither overridden values nor the key for encrypted files.
-    given = {mount_variable(name).name for text in settings.file_variables.values() for name in REFERENCE.findall(text)}
-    withheld = {mount_variable(name).name for name in name_references(settings.secret_variables)} - given
+    given = {
+        make_variable_mount(name).name for text in settings.file_variables.values() for name in REFERENCE.findall(text)
+    }
+    withheld = {make_variable_mount(name).name for name in map_secret_references(settings.secret_variables)} - given
     return {name: value for name, value in map_generated_secrets(settings).items() if name not in withheld}

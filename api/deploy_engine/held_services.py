@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.deploy_engine.stages import Plan
-from consensus.apply.manual_changes import follow_newest, list_changed_fields
-from consensus.apply.naming import as_written
+from api.deploy_engine.stages import DeployPlan
+from consensus.apply.manual_changes import list_changed_fields, unpin_versions
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.queries.volumes.data_holds import list_held_apps
 
 
-def find_applied_rendering(plan: Plan) -> Rendering | None:
+def find_applied_rendering(plan: DeployPlan) -> Rendering | None:
     """Return the plan's rendered specs, with the running spec for each app that is on hold.
 
     The app's skipped update is marked as pending.
@@ -28,7 +28,7 @@ def find_applied_rendering(plan: Plan) -> Rendering | None:
         name = short(app.name)
         if rendering is None or app.spec.namespace != plan.stack or name not in rendering.apps:
             continue
-        running = follow_newest(as_written(state, app.spec, pins=True))
+        running = unpin_versions(to_user_facing_spec(state, app.spec, pins=True))
         if fields := list_changed_fields(running, rendering.apps[name]):
             unapplied = {*rendering.unapplied, Unapplied(kind="update", service=name, name=", ".join(fields))}
             rendering = replace(rendering, apps=rendering.apps | {name: running}, unapplied=tuple(sorted(unapplied)))

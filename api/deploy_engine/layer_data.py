@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.stages import Plan
+from api.deploy_engine.stages import DeployPlan
 from api.dispatch.call import Call
 from api.specs.parallel_image_lookup import run_for_each
 from api.views.writable_layer_data import (
@@ -21,10 +21,10 @@ from api.views.writable_layer_data import (
     advise_persisting_data,
     describe_data_paths,
     describe_layer_data,
-    find_new_path,
+    suggest_database_path,
 )
-from consensus.apply.naming import as_written
-from consensus.apply.rollout import keeps_replicas
+from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.rollout import can_update_in_place
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.data_paths import is_within
@@ -32,15 +32,15 @@ from consensus.model.namespace import short
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.queries.apps.data_uses import map_data_mounts
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.data_transfers import (
-    explain_no_copy,
-    explain_no_filling,
+    explain_unfillable_volume,
+    explain_unsavable_files,
     find_stored_source,
     list_added_mounts,
-    list_covering_mounts,
     list_mounted_paths,
+    list_mounts_hiding_files,
     list_replicas_with_containers,
 )
 from consensus.store.state import State
@@ -51,7 +51,7 @@ _NETWORK_WAIT_S = 0.5
 _MAX_REPLICAS, _MAX_CONTAINERS = 3, 30
 
 
-class _Result(Struct):
+class _LayerCheckResult(Struct):
     """The data that an app's replicas have outside their volumes, by path.
 
     `problem` is the reason why one of the replicas could not be checked.
@@ -61,16 +61,16 @@ class _Result(Struct):
     problem: str = ""
 
 
-async def describe_stack_layers(call: Call, stack: str, apps: Sequence[App]) -> list[StackLayerData] | None:
+async def list_stack_layer_data(call: Call, stack: str, apps: Sequence[App]) -> list[StackLayerData] | None:
     """Return the services that have data outside their volumes, or None if this kind of stack is not checked."""
     state = call.state
     if not _is_generated(find_stored_source(state, stack)):
         return None
-    results = await _check(call, state, apps, is_deploy=False)
+    results = await _query_layer_data(call, state, apps, is_deploy=False)
     return [describe_layer_data(state, app, [*found.values()]) for app in apps if (found := results[app.name].found)]
 
 
-async def warn_of_layer_data(call: Call, plan: Plan) -> list[str]:
+async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
     """Return warnings about data in the containers that the plan replaces. Call this before applying the plan."""
     state, stored = plan.state, find_stored_source(plan.state, plan.stack)
     source = stored if plan.wanted.rendering is None else plan.wanted.rendering.source
@@ -81,12 +81,12 @@ async def warn_of_layer_data(call: Call, plan: Plan) -> list[str]:
         if each.kind == "app"
         and (is_checked or (isinstance(each.after, AppSpec) and list_added_mounts(source, each.after)))
     ]
-    replaced = list(_list_replaced(plan, changes))
-    results = await _check(call, state, [app for app, _ in replaced] if is_checked else [], is_deploy=True)
+    replaced = list(_list_replaced_apps(plan, changes))
+    results = await _query_layer_data(call, state, [app for app, _ in replaced] if is_checked else [], is_deploy=True)
     return [
         warning
         for app, spec in replaced
-        for warning in _warn_of_app(state, source, app, spec, results.get(app.name, _Result()))
+        for warning in _warn_of_app(state, source, app, spec, results.get(app.name, _LayerCheckResult()))
     ]
 
 
@@ -94,11 +94,11 @@ def _is_generated(source: StoredSource | None) -> bool:
     return source is not None and source.method == "dockerfile"
 
 
-def _list_replaced(plan: Plan, changes: Sequence[PlannedChange]) -> Iterator[tuple[App, AppSpec | None]]:
+def _list_replaced_apps(plan: DeployPlan, changes: Sequence[PlannedChange]) -> Iterator[tuple[App, AppSpec | None]]:
     """Yield each app whose containers are replaced, with its new spec, or with None if it is stopped or deleted."""
     state = plan.state
     for each in changes:
-        app = find_row(state, "apps", plan.stack, each.name)
+        app = find_row_by_name(state, "apps", plan.stack, each.name)
         if app is None or not list_replicas_with_containers(state, app):
             continue
         if each.verb in ("delete", "stop"):
@@ -109,10 +109,10 @@ def _list_replaced(plan: Plan, changes: Sequence[PlannedChange]) -> Iterator[tup
             yield app, each.after
 
 
-def _needs_new_replicas(plan: Plan, app: App, spec: AppSpec) -> bool:
+def _needs_new_replicas(plan: DeployPlan, app: App, spec: AppSpec) -> bool:
     state = plan.state
     unpinned = map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0, skipped=0))
-    if not keeps_replicas(state, as_written(state, app.spec), unpinned):
+    if not can_update_in_place(state, to_user_facing_spec(state, app.spec), unpinned):
         return True
     renewed = {each.name for each in plan.changes if each.kind in ("secret", "config-file") and each.verb == "update"}
     pairs = zip((*app.spec.secrets, *app.spec.configs), (*spec.secrets, *spec.configs), strict=False)
@@ -123,18 +123,18 @@ def _needs_new_replicas(plan: Plan, app: App, spec: AppSpec) -> bool:
 
 
 def _warn_of_app(
-    state: State, source: StoredSource | None, app: App, spec: AppSpec | None, result: _Result
+    state: State, source: StoredSource | None, app: App, spec: AppSpec | None, result: _LayerCheckResult
 ) -> Iterator[str]:
     name, covered, copied = short(app.name), list[str](), list[str]()
-    for mount in () if spec is None else list_covering_mounts(source, app.spec, spec):
+    for mount in () if spec is None else list_mounts_hiding_files(source, app.spec, spec):
         assert spec is not None
         covered.append(mount.mount_path)
         task, volume = list_replicas_with_containers(state, app)[0], short(mount.name)
         start = f"{name}: the files that it has in {mount.mount_path} are not copied into volume {volume}, because"
-        if reason := explain_no_copy(state, task, mount):
-            if _has_layer(state, task):
+        if reason := explain_unsavable_files(state, task, mount):
+            if _has_writable_layer(state, task):
                 yield f"{start} {reason}. Unless they are in an anonymous volume, they are deleted with its containers"
-        elif reason := explain_no_filling(state, app, spec, mount):
+        elif reason := explain_unfillable_volume(state, app, spec, mount):
             yield f"{start} {reason}. What it has written outside volumes is saved: see `hivemind volume kept ls`"
         else:
             copied.append(mount.mount_path)
@@ -142,7 +142,7 @@ def _warn_of_app(
     for each in result.found.values():
         if any(is_within(each.path, path) for path in covered):
             continue
-        new_path = "" if each.folder else find_new_path(each)
+        new_path = "" if each.folder else suggest_database_path(each)
         if new_path in result.found and any(is_within(new_path, path) for path in copied):
             yield f"{name}: this deploy keeps {new_path}, and deletes {each.path}; change the app to open the former"
         else:
@@ -156,16 +156,20 @@ def _warn_of_app(
         yield f"{name} was not checked for data outside its volumes: {result.problem}"
 
 
-def _has_layer(state: State, task: Task) -> bool:
+def _has_writable_layer(state: State, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
     return node is not None and node.facts.engine != "process"
 
 
-async def _check(call: Call, state: State, apps: Sequence[App], *, is_deploy: bool) -> dict[str, _Result]:
+async def _query_layer_data(
+    call: Call, state: State, apps: Sequence[App], *, is_deploy: bool
+) -> dict[str, _LayerCheckResult]:
     """Query the nodes for each app's data outside volumes, and return the results by app key."""
-    results, wait_s = {app.name: _Result() for app in apps}, _DEPLOY_WAIT_S if is_deploy else _STATUS_WAIT_S
+    results, wait_s = {app.name: _LayerCheckResult() for app in apps}, _DEPLOY_WAIT_S if is_deploy else _STATUS_WAIT_S
     tasks = [task for app in apps for task in list_replicas_with_containers(state, app)[:_MAX_REPLICAS]]
-    tasks = [task for task in tasks if _has_layer(state, task) and not is_lost_or_removed(state, task.node_id or "")]
+    tasks = [
+        task for task in tasks if _has_writable_layer(state, task) and not is_lost_or_removed(state, task.node_id or "")
+    ]
 
     async def ask(task: Task) -> None:
         result, mounted = results[task.app], list_mounted_paths(state.specs[task.app, task.revision])

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from api.deploy_engine.stages import Plan
+from api.deploy_engine.stages import DeployPlan
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 
-def warn_of_losses(plan: Plan, previous: Rendering, *, dry_run: bool) -> list[str]:
+def warn_of_losses(plan: DeployPlan, previous: Rendering, *, dry_run: bool) -> list[str]:
     """Return the warnings for a deploy of files that replaces the `previous` rendered specs."""
     variables = set() if plan.wanted.settings is None else set(plan.wanted.settings.all_variables)
     # Dry runs do not include the files, which are needed to tell a generated project from a compose file.
-    of_method = () if dry_run else _warn_of_new_method(plan, previous, variables)
+    of_method = () if dry_run else _warn_of_new_build_method(plan, previous, variables)
     return [*of_method, *_warn_of_lost_variables(plan, previous, variables)]
 
 
@@ -42,13 +42,13 @@ def warn_of_unmounted_volumes(
 
 
 def _find_anonymous_volume(state: State, stack: str, service: str, path: str) -> str:
-    app = find_row(state, "apps", stack, service)
+    app = find_row_by_name(state, "apps", stack, service)
     row = None if app is None else state.app_volumes.get(app.name)
     mounts = (each for slot in (() if row is None else row.slots.values()) for each in slot.unused)
     return next((short(each.volume) for each in mounts if each.place == ("", path)), "")
 
 
-def _warn_of_new_method(plan: Plan, previous: Rendering, variables: set[str]) -> Iterator[str]:
+def _warn_of_new_build_method(plan: DeployPlan, previous: Rendering, variables: set[str]) -> Iterator[str]:
     rendering = plan.wanted.rendering
     old, new = previous.source.method, "" if rendering is None else rendering.source.method
     if not (old and new) or old == new:
@@ -63,7 +63,7 @@ def _warn_of_new_method(plan: Plan, previous: Rendering, variables: set[str]) ->
     yield text
 
 
-def _warn_of_lost_variables(plan: Plan, previous: Rendering, variables: set[str]) -> Iterator[str]:
+def _warn_of_lost_variables(plan: DeployPlan, previous: Rendering, variables: set[str]) -> Iterator[str]:
     applied = previous.apps | previous.jobs
     is_compose = plan.wanted.project is not None
     advice = "; `env_file: .env` passes all of them on" if is_compose else ""

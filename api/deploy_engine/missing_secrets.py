@@ -13,17 +13,22 @@ from msgspec.structs import replace
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.substitutions import decode_text
 from api.http.errors import UnresolvedReference
-from consensus.queries.apps.unresolved_references import Unresolved, advise_for_files, describe, find_in_fields
+from consensus.queries.apps.unresolved_references import (
+    Unresolved,
+    advise_for_files,
+    describe_unresolved,
+    find_in_fields,
+)
 from consensus.store.state import State
 
 
-def refuse_unresolved(state: State, namespace: str, wanted: DesiredObjects) -> None:
+def refuse_unresolved_secrets(state: State, namespace: str, wanted: DesiredObjects) -> None:
     """Raise `UnresolvedReference` if `wanted` still has an unresolved reference after secret variables were bound."""
     if found := list(find_unresolved(wanted)):
         if wanted.project is not None:
             # Every field of a compose file takes the value of a variable.
             found = [replace(each, is_expandable=True) for each in found]
-        raise UnresolvedReference(f"{describe(found)}. {advise_for_files(state, namespace, found)}")
+        raise UnresolvedReference(f"{describe_unresolved(found)}. {advise_for_files(state, namespace, found)}")
 
 
 def find_unresolved(wanted: DesiredObjects) -> Iterator[Unresolved]:

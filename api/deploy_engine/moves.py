@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from consensus.model.app_spec import AppSpec
 
 
-class Endpoints(Struct, frozen=True):
+class RoutesAndPorts(Struct, frozen=True):
     """A set of routes (by key) and published node ports (with their protocols). Supports set operators."""
 
     routes: frozenset[tuple[str, str, bool]]
     ports: frozenset[tuple[int, str]]
 
     @classmethod
-    def of(cls, *specs: AppSpec | None) -> Endpoints:
+    def of(cls, *specs: AppSpec | None) -> RoutesAndPorts:
         given = [spec for spec in specs if spec is not None]
         return cls(
             frozenset(key for spec in given for key in spec.route_keys),
@@ -27,14 +27,14 @@ class Endpoints(Struct, frozen=True):
     def __bool__(self) -> bool:
         return bool(self.routes or self.ports)
 
-    def __or__(self, other: Endpoints) -> Endpoints:
-        return Endpoints(self.routes | other.routes, self.ports | other.ports)
+    def __or__(self, other: RoutesAndPorts) -> RoutesAndPorts:
+        return RoutesAndPorts(self.routes | other.routes, self.ports | other.ports)
 
-    def __and__(self, other: Endpoints) -> Endpoints:
-        return Endpoints(self.routes & other.routes, self.ports & other.ports)
+    def __and__(self, other: RoutesAndPorts) -> RoutesAndPorts:
+        return RoutesAndPorts(self.routes & other.routes, self.ports & other.ports)
 
-    def __sub__(self, other: Endpoints) -> Endpoints:
-        return Endpoints(self.routes - other.routes, self.ports - other.ports)
+    def __sub__(self, other: RoutesAndPorts) -> RoutesAndPorts:
+        return RoutesAndPorts(self.routes - other.routes, self.ports - other.ports)
 
     def remove_from(self, spec: AppSpec) -> AppSpec:
         """Return `spec` without these routes and published ports.
@@ -45,13 +45,13 @@ class Endpoints(Struct, frozen=True):
         return replace(spec, routes=[route for route in spec.routes if route.key not in self.routes], ports=ports)
 
 
-def list_moving(present: Mapping[str, AppSpec], wanted: Mapping[str, AppSpec]) -> dict[str, Endpoints]:
+def list_moving(present: Mapping[str, AppSpec], wanted: Mapping[str, AppSpec]) -> dict[str, RoutesAndPorts]:
     """Return, for each app, the routes and ports that it has now and that move to another app.
 
     Both arguments are keyed by unqualified app name.
     """
-    given_up = {name: Endpoints.of(spec) - Endpoints.of(wanted.get(name)) for name, spec in present.items()}
+    given_up = {name: RoutesAndPorts.of(spec) - RoutesAndPorts.of(wanted.get(name)) for name, spec in present.items()}
     if not any(given_up.values()):
         return {}
-    taken = Endpoints.of(*wanted.values())
+    taken = RoutesAndPorts.of(*wanted.values())
     return {name: moving for name, each in given_up.items() if (moving := each & taken)}

@@ -30,7 +30,7 @@ def warn_of_outdated_jobs(
     replaced version counts, and only if the caller `may_read` that namespace's jobs.
     """
     planned = list(planned)
-    pairs = list(_list_replacements(planned))
+    pairs = list(_list_image_replacements(planned))
     replaced = {repository(old.image): (old, new) for old, new in pairs}
     own = {each.name for each in planned if each.kind == "job"}
     current = [new for _, new in pairs]
@@ -43,30 +43,31 @@ def warn_of_outdated_jobs(
             if not may_read(job.namespace) or (not is_near and state.find_held_image(old.image, namespace)):
                 continue  # An image in the cluster's registry belongs to one namespace.
             for _, used in job.containers:
-                is_old = repository(used.image) == name and (is_near or _runs(used, old))
-                if is_old and not any(_runs(used, each) for each in current):
+                is_old = repository(used.image) == name and (is_near or _has_same_image(used, old))
+                if is_old and not any(_has_same_image(used, each) for each in current):
                     yield Note(
-                        f"job {short(key) if is_near else f'{job.namespace}/{short(key)}'}", _advise(job, used, new)
+                        f"job {short(key) if is_near else f'{job.namespace}/{short(key)}'}",
+                        _advise_job_update(job, used, new),
                     )
                     break
 
 
-def _list_replacements(planned: Iterable[PlannedChange]) -> Iterator[tuple[_Container, _Container]]:
+def _list_image_replacements(planned: Iterable[PlannedChange]) -> Iterator[tuple[_Container, _Container]]:
     for each in planned:
         if isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec):
             sides = {side.name: side for side in each.after.side_containers}
             pairs: list[tuple[_Container, _Container]] = [(each.before, each.after)]
             pairs += [(side, sides[side.name]) for side in each.before.side_containers if side.name in sides]
-            yield from ((old, new) for old, new in pairs if not _runs(old, new))
+            yield from ((old, new) for old, new in pairs if not _has_same_image(old, new))
 
 
-def _runs(used: _Container, other: _Container) -> bool:
+def _has_same_image(used: _Container, other: _Container) -> bool:
     """Return whether two containers run the same image. Tags are compared unless both have a digest."""
     digests = known_digest(used.image, used.image_digest), known_digest(other.image, other.image_digest)
     return digests[0] == digests[1] if all(digests) else tagged(used.image) == tagged(other.image)
 
 
-def _advise(job: JobSpec, used: _Container, new: _Container) -> str:
+def _advise_job_update(job: JobSpec, used: _Container, new: _Container) -> str:
     # A dry run names an image that is not built yet with a placeholder for its digest.
     image = new.image.removesuffix(f"@sha256:{'0' * 64}")
     update = f"hivemind job update {format_for_command(job.name, job.namespace)}"

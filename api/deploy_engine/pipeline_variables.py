@@ -10,18 +10,18 @@ from msgspec.structs import replace
 from api.deploy_engine.settings_store import (
     DESCRIPTION,
     SettingsStore,
+    add_variables_to_config,
     apply_git_variables,
     find_git_config,
     get_git_variables,
-    has_own_input,
+    has_non_pipeline_settings,
+    limit_to_settings_author,
     open_store,
-    plan_version,
-    rely_on_settings,
-    show_variables,
+    plan_settings_write,
 )
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from consensus.authorization.access import VIEW_ENV
 from consensus.commands import AnyCommand, CreateSecret, UpdateSecret
 from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
@@ -34,12 +34,12 @@ from consensus.queries.security.authors import find_author_permissions
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 
-def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
+def add_existing_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
     """Return a new pipeline's `config` with its stack's existing variables added. Raises `ApiError`."""
     if call.state.feature_level < STACK_SETTINGS or not call.reach.holds(stack) or stack in call.state.previews:
         return config
     stored = open_store(call, stack).read_newest()
-    shown = show_variables(
+    shown = add_variables_to_config(
         call.state, stack, config, apply_git_variables(stored, GitVariables(), get_git_variables(config))
     )
     # The cluster rejects references to missing secrets.
@@ -48,16 +48,16 @@ def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineSta
         secret_variables=shown.secret_variables | config.secret_variables,
         variables_secret=config.variables_secret or shown.variables_secret,
     )
-    if shown == config or not (call.identity.reach(VIEW_ENV).holds(stack) or has_one_store(call)):
+    if shown == config or not (call.identity.reach(VIEW_ENV).holds(stack) or has_unified_variable_store(call)):
         return config
     if shown.secrets != config.secrets:
         # Require the permission, because whoever chooses the repository could read the secrets through it.
-        call.identity.authorise_in(get_read_need("secrets"), stack)
-    rely_on_settings(call, stack, stored)
+        call.identity.authorise_in(get_read_permission("secrets"), stack)
+    limit_to_settings_author(call, stack, stored)
     return shown
 
 
-def has_one_store(call: Call) -> bool:
+def has_unified_variable_store(call: Call) -> bool:
     return call.state.feature_level >= ONE_VARIABLE_STORE
 
 
@@ -67,16 +67,16 @@ async def propose_with_variables(call: Call, stack: str, command: AnyCommand, co
     `config` is None when the pipeline is deleted; the stack then keeps its variables. Raises `ApiError`.
     """
     # The cluster refuses commands for other namespaces, and for the pipelines of previews.
-    has_store = has_one_store(call) and call.reach.holds(stack) and stack not in call.state.previews
-    write = _plan_store(call, stack, config) if has_store else None
+    has_store = has_unified_variable_store(call) and call.reach.holds(stack) and stack not in call.state.previews
+    write = _plan_settings_command(call, stack, config) if has_store else None
     if write is None:
         await call.propose(command)
         return
     call.writes_record = True
-    await call.propose_together(command, write)
+    await call.propose_atomically(command, write)
 
 
-def _plan_store(call: Call, stack: str, config: PipelineStack | None) -> CreateSecret | UpdateSecret | None:
+def _plan_settings_command(call: Call, stack: str, config: PipelineStack | None) -> CreateSecret | UpdateSecret | None:
     call.depend_on_name("secrets", stack, SETTINGS_SECRET)
     store, before = open_store(call, stack), find_git_config(call.state, stack)
     settings = store.read_newest()
@@ -96,12 +96,12 @@ def _make_command(
     version = 1 if row is None else row.version + 1
     value = call.deps.secret_values.seal(data, stack, SETTINGS_SECRET, version)
     # Keep the lower of the authors' permissions, because this request does not approve what others have written.
-    if (pipeline := find_stack_pipeline(call.state, stack)) is not None and not has_own_input(before):
+    if (pipeline := find_stack_pipeline(call.state, stack)) is not None and not has_non_pipeline_settings(before):
         rights = lowest_permission_level(rights, pipeline.author_rights)
     if row is not None:
         rights = (
             lowest_permission_level(rights, find_author_permissions(call.state, row))
-            if has_own_input(before)
+            if has_non_pipeline_settings(before)
             else rights
         )
         return UpdateSecret(name=row.name, by=by, version=version, value=value, author_rights=rights)
@@ -118,12 +118,12 @@ def _make_command(
     return CreateSecret(row=new, value=value, author_rights=rights)
 
 
-def plan_forgetting_secrets(call: Call, stack: str) -> dict[str, Operation]:
+def plan_secret_variable_removal(call: Call, stack: str) -> dict[str, Operation]:
     """Return the operation that removes secret-backed variables from the settings of a deleted Git stack.
 
     Nothing protects those secrets from deletion any more. Raises `ApiError`.
     """
-    if not has_one_store(call) or stack in call.state.previews:
+    if not has_unified_variable_store(call) or stack in call.state.previews:
         return {}
     store = open_store(call, stack)
     settings = store.read_newest()
@@ -132,4 +132,6 @@ def plan_forgetting_secrets(call: Call, stack: str) -> dict[str, Operation]:
     if store.row is None or data is None:
         return {}
     rights = find_author_permissions(call.state, store.row)
-    return {"settings": replace(plan_version(store, stack, data), author_rights=rights, permission="apps:delete")}
+    return {
+        "settings": replace(plan_settings_write(store, stack, data), author_rights=rights, permission="apps:delete")
+    }

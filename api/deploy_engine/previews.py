@@ -16,9 +16,9 @@ from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, WILDCARD, HttpRoute
-from consensus.model.preview import make_label
+from consensus.model.preview import make_dns_label
 from consensus.model.volume import Volume
-from consensus.queries.stacks.previews import find_settings
+from consensus.queries.stacks.previews import find_preview_settings
 from consensus.store.state import State
 
 _HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
@@ -30,7 +30,7 @@ def adapt_to_preview(state: State, namespace: str, wanted: DesiredObjects) -> De
     preview = state.previews.get(namespace)
     if preview is None or not preview.has_namespace:
         return wanted
-    settings = find_settings(state, preview.stack)
+    settings = find_preview_settings(state, preview.stack)
     if settings is None or preview.status != "active":
         return replace(wanted, notes=(*wanted.notes, Note(namespace, "this preview has ended", refused=True)))
 
@@ -38,7 +38,7 @@ def adapt_to_preview(state: State, namespace: str, wanted: DesiredObjects) -> De
     apps = {name: _adapt_app(spec, domains) for name, spec in wanted.apps.items()}
     notes = [Note(given, f"this preview has {own} instead") for given, own in domains.items()]
     home = f"{namespace}.{settings.domain}"
-    if home not in domains.values() and (entry := _choose_entry(wanted, settings.app)) is not None:
+    if home not in domains.values() and (entry := _choose_main_app_and_port(wanted, settings.app)) is not None:
         name, port = entry
         apps[name] = replace(apps[name], routes=[*apps[name].routes, HttpRoute(domain=home, port=port)])
         notes.append(Note(name, f"this preview has {home} for port {port}"))
@@ -46,11 +46,11 @@ def adapt_to_preview(state: State, namespace: str, wanted: DesiredObjects) -> De
         wanted,
         apps=apps,
         jobs={name: replace(spec, priority_class=None) for name, spec in wanted.jobs.items()},
-        volumes={name: make_local(volume) for name, volume in wanted.volumes.items()},
+        volumes={name: make_empty_local_volume(volume) for name, volume in wanted.volumes.items()},
         external=frozenset(),
         unnumbered_ports={},
         certificates={},
-        notes=(*wanted.notes, *notes, *_list_omissions(wanted)),
+        notes=(*wanted.notes, *notes, *_list_omission_notes(wanted)),
     )
 
 
@@ -64,7 +64,7 @@ def _map_domains(apps: Mapping[str, AppSpec], main: str | None, name: str, base:
     mapped = {} if home is None else {home: f"{name}.{base}"}
     for domain in others:
         first = domain.partition(".")[0]
-        mapped[domain] = f"{make_label(f'{name}-{first if uses[first] == 1 else domain}')}.{base}"
+        mapped[domain] = f"{make_dns_label(f'{name}-{first if uses[first] == 1 else domain}')}.{base}"
     return mapped
 
 
@@ -93,7 +93,7 @@ def _adapt_route(route: HttpRoute, domains: Mapping[str, str]) -> HttpRoute:
     return replace(route, domain=domains[route.domain], tls=AUTO)
 
 
-def _choose_entry(wanted: DesiredObjects, main: str | None) -> tuple[str, int] | None:
+def _choose_main_app_and_port(wanted: DesiredObjects, main: str | None) -> tuple[str, int] | None:
     """Choose the app and container port that serve the preview's domain.
 
     Only published ports qualify, unless `main` names the app to use.
@@ -108,7 +108,7 @@ def _choose_entry(wanted: DesiredObjects, main: str | None) -> tuple[str, int] |
     return min(ports, key=lambda entry: entry[1] not in _HTTP_PORTS, default=None)
 
 
-def make_local(volume: Volume) -> Volume:
+def make_empty_local_volume(volume: Volume) -> Volume:
     """Return an empty local volume to replace one whose data is on a file server or a node."""
     if volume.type == "ephemeral":
         return volume
@@ -121,7 +121,7 @@ def make_local(volume: Volume) -> Volume:
     )
 
 
-def _list_omissions(wanted: DesiredObjects) -> Iterator[Note]:
+def _list_omission_notes(wanted: DesiredObjects) -> Iterator[Note]:
     for name, spec in wanted.apps.items():
         if spec.published_ports or name in wanted.unnumbered_ports:
             yield Note(name, "previews publish no ports")

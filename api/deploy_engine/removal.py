@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from api.deploy_engine.deploying import refuse_other_users
+from api.deploy_engine.deploying import refuse_volumes_in_use
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from consensus.apply import apply_command
@@ -17,7 +17,7 @@ from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.owned_objects import list_copied, list_owned_objects
+from consensus.queries.stacks.owned_objects import list_clone_created_keys, list_owned_objects
 from consensus.store.tables import list_keys
 
 _DATA = {
@@ -45,18 +45,18 @@ class StackRemovalPlan:
         self._specs: list[WorkloadSpec] = [self._state.apps[key].spec for key in self._apps]
         self._specs += (self._state.jobs[key].spec for key in self._jobs)
         self._volumes = list_owned_objects(self._state, "volumes", stack) if volumes else []
-        refuse_other_users(self._state, self._volumes, {*self._apps, *self._jobs})
+        refuse_volumes_in_use(self._state, self._volumes, {*self._apps, *self._jobs})
         self._delete("/apps", self._apps)
         self._delete("/jobs", self._jobs)
         # By force, because the containers of the apps are still stopping.
         self._delete("/volumes", self._volumes, "&force=true")
         if volumes:
-            self._warn("volume", self._list_external_volumes(), "external")
+            self._warn_of_kept("volume", self._list_external_volumes(), "external")
         if secrets or stack in self._state.clones:
             self._after = self._preview()
             self._plan_services()
         if secrets:
-            self._plan_data()
+            self._plan_secrets_and_configs()
             self._plan_images()
 
     def _delete(self, path: str, keys: Iterable[str], query: str = "") -> None:
@@ -64,11 +64,11 @@ class StackRemovalPlan:
             target = f"{path}/{short(key)}"
             self.operations[target[1:]] = Operation("DELETE", f"{target}?namespace={self._stack}{query}")
 
-    def _warn(self, noun: str, keys: Collection[str], reason: str) -> None:
+    def _warn_of_kept(self, noun: str, keys: Collection[str], reason: str) -> None:
         if keys:
-            self.warnings.append(f"kept {noun}{'s' * (len(keys) > 1)} {_join(map(short, keys))}: {reason}")
+            self.warnings.append(f"kept {noun}{'s' * (len(keys) > 1)} {_join_names(map(short, keys))}: {reason}")
 
-    def _may(self, permission: str) -> bool:
+    def _has_permission(self, permission: str) -> bool:
         return self._call.identity.reach(RequiredPermission(Access.OPERATE, permission)).holds(self._stack)
 
     def _preview(self) -> Draft:
@@ -93,33 +93,41 @@ class StackRemovalPlan:
         Most services are deleted with their last app, but user-created ones are not.
         """
         after = self._after.state
-        copied = list_copied(after, "services", self._stack) if self._may("services:delete") else []
+        copied = (
+            list_clone_created_keys(after, "services", self._stack) if self._has_permission("services:delete") else []
+        )
         self._delete("/services", (key for key in copied if not after.apps_by_service.get(key)))
 
     def _plan_images(self) -> None:
         """Plan the removal of a clone's image names. The cluster then deletes the images that nothing uses."""
         folders = {self._state.volumes[key].image for key in list_keys(self._state, "volumes", self._stack)}
-        for key in list_copied(self._state, "cluster_images", self._stack) if self._may("apps:create") else ():
+        for key in (
+            list_clone_created_keys(self._state, "cluster_images", self._stack)
+            if self._has_permission("apps:create")
+            else ()
+        ):
             row = self._state.cluster_images[key]
             if row.digest and row.name not in folders and not list_keys(self._after.state, "apps", self._stack):
                 body = {"image": row.name, "namespace": self._stack}
                 self.operations[f"image {row.name}"] = Operation("POST", "/images/remove", body)
 
-    def _plan_data(self) -> None:
+    def _plan_secrets_and_configs(self) -> None:
         needed_by = next(self._list_remaining_data(), "")
         for table, (noun, path, permission) in _DATA.items():
             # The secret with the stack's files is deleted in any case.
             own = [key for key in list_owned_objects(self._state, table, self._stack) if short(key) != STACK_LABEL]
             mounted = {mount.name for spec in self._specs for mount in data_uses.list_data_mounts(spec, table)}
-            self._warn(noun, sorted(mounted.difference(own)), "external, or not known to be created by a deploy")
+            self._warn_of_kept(
+                noun, sorted(mounted.difference(own)), "external, or not known to be created by a deploy"
+            )
             if needed_by:
-                self._warn(noun, own, f"{needed_by} remains, and its data may be unusable otherwise")
-            elif not self._may(permission):
-                self._warn(noun, own, f"you lack the permission {permission}")
+                self._warn_of_kept(noun, own, f"{needed_by} remains, and its data may be unusable otherwise")
+            elif not self._has_permission(permission):
+                self._warn_of_kept(noun, own, f"you lack the permission {permission}")
             else:
                 for key in own:
-                    if users := self._list_users(table, key):
-                        self._warn(noun, [key], f"used by {_join(users)}")
+                    if users := self._list_remaining_users(table, key):
+                        self._warn_of_kept(noun, [key], f"used by {_join_names(users)}")
                     else:
                         self._delete(path, [key])
 
@@ -141,15 +149,15 @@ class StackRemovalPlan:
             elif key in own and volume.type not in ("folder", "tmpfs"):
                 yield f"volume {short(key)}"
 
-    def _list_users(self, table: str, key: str) -> list[str]:
+    def _list_remaining_users(self, table: str, key: str) -> list[str]:
         after = self._after.state
         users = [short(each) for each in data_uses.list_users(after, table, key)]
-        users += data_uses.list_other_users(after, key) if table == "secrets" else ()
-        users += (reader for reader, _ in data_uses.list_cluster_readers(after, table, self._stack, short(key)))
+        users += data_uses.list_other_secret_consumers(after, key) if table == "secrets" else ()
+        users += (reader for reader, _ in data_uses.list_cluster_referrers(after, table, self._stack, short(key)))
         return list(dict.fromkeys(users))
 
 
-def _join(names: Iterable[str]) -> str:
+def _join_names(names: Iterable[str]) -> str:
     listed = list(names)
     more = f" and {len(listed) - _MAX_NAMED} more" if len(listed) > _MAX_NAMED else ""
     return ", ".join(listed[:_MAX_NAMED]) + more

@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.added_databases import keep_database_images, list_absent_databases, provide_databases
+from api.deploy_engine.added_databases import add_database_resources, keep_database_images, list_databases_without_app
 from api.deploy_engine.ciphertext import find_ciphertext
 from api.deploy_engine.clones import adapt_to_clone
 from api.deploy_engine.desired_state import DesiredObjects
@@ -23,18 +23,18 @@ from api.deploy_engine.notes import Note
 from api.deploy_engine.previews import adapt_to_preview
 from api.deploy_engine.render.stack import Rendered, Source, render
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import load_settings, rely_on_settings
+from api.deploy_engine.settings_store import limit_to_settings_author, load_settings
 from api.deploy_engine.substitutions import (
     Variables,
+    convert_configs_to_secrets,
     list_used_references,
-    move_configs,
-    name_references,
-    replace_values,
+    map_secret_references,
+    replace_with_references,
     warn_of_exposed_secrets,
 )
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.specs import image_pins
 from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.authorization.access import Access, RequiredPermission
@@ -46,15 +46,15 @@ from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.data_uses import list_data_mounts
-from consensus.queries.apps.unresolved_references import describe
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.apps.unresolved_references import describe_unresolved
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 W = TypeVar("W", AppSpec, JobSpec)
 _SEARCH = (
     RequiredPermission(Access.OPERATE, "secrets:create"),
     RequiredPermission(Access.OPERATE, "secrets:update"),
-    get_read_need("secrets"),
+    get_read_permission("secrets"),
 )
 
 
@@ -75,7 +75,7 @@ class Provenance(Struct, frozen=True, kw_only=True):
     previous: Rendering | None = None
 
 
-def may_search(call: Call, namespace: str) -> bool:
+def may_search_for_secrets(call: Call, namespace: str) -> bool:
     """Return whether the request may have its texts searched for secret values.
 
     This needs permissions, because a match would confirm a guessed value.
@@ -100,16 +100,18 @@ async def render_files(
     """
     state, has_settings = call.state, call.state.feature_level >= STACK_SETTINGS
     stored = (wanted.settings or load_settings(call, namespace)) if has_settings else StackSettings()
-    rely_on_settings(call, namespace, stored)
+    limit_to_settings_author(call, namespace, stored)
     settings = keep_database_images(state, namespace, stored)
     if wanted.unnumbered_ports and not _is_preview(state, namespace):
         wanted = await trio.to_thread.run_sync(assign_free_ports, state, namespace, wanted)
     if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(find_ciphertext, wanted)]:
         raise InvalidRequest("; ".join(map(str, refusals)))
-    wanted, values, found = await _hide_values(call, namespace, wanted, secret_variables, provenance, settings)
+    wanted, values, found = await _replace_secret_values(
+        call, namespace, wanted, secret_variables, provenance, settings
+    )
 
     previous = provenance.previous or Rendering()
-    carried = _select_carried(state, namespace, previous.source, wanted, prune=prune)
+    carried = _select_untouched_services(state, namespace, previous.source, wanted, prune=prune)
     base = replace(
         wanted,
         apps={**carried.apps, **wanted.apps},
@@ -121,12 +123,14 @@ async def render_files(
     run = None if call.identity.run is None else state.pipeline_runs.get(call.identity.run.id)
     frozen = bound.intersection(previous.source.frozen).difference(found)
     source = Source(objects=base, variables=given.variables, labels=labels, bound=bound, frozen=frozen)
-    absent = list_absent_databases(state, namespace, settings) if labels is None else []
+    absent = list_databases_without_app(state, namespace, settings) if labels is None else []
     rendered = await trio.to_thread.run_sync(
         partial(render, namespace, source, settings, values | found, absent_databases=absent)
     )
-    objects = await complete_render(call, namespace, _omit(rendered, carried.specs.keys() - settings.added_services))
-    recorded = choose_hidden(state, settings, objects) if has_settings else None
+    objects = await finalize_rendered_objects(
+        call, namespace, _omit_services(rendered, carried.specs.keys() - settings.added_services)
+    )
+    recorded = choose_settings_to_store(state, settings, objects) if has_settings else None
     if labels is None:
         return replace(objects, settings=recorded)
     kept = replace(
@@ -138,14 +142,14 @@ async def render_files(
         volume_policies={name: each for name, each in objects.volume_policies.items() if name in base.volume_policies},
         frozen=tuple(sorted({*frozen, *found})),
     )
-    return replace(objects, settings=recorded, rendering=describe_render(kept, rendered, objects, previous))
+    return replace(objects, settings=recorded, rendering=make_rendering_record(kept, rendered, objects, previous))
 
 
 def _is_preview(state: State, namespace: str) -> bool:
     return (preview := state.previews.get(namespace)) is not None and preview.has_namespace
 
 
-async def _hide_values(
+async def _replace_secret_values(
     call: Call,
     namespace: str,
     wanted: DesiredObjects,
@@ -157,7 +161,7 @@ async def _hide_values(
 
     Return the new objects, all secret values, and the values that were found in plain text.
     """
-    if not (values := name_references(variables)):
+    if not (values := map_secret_references(variables)):
         return wanted, {}, {}
     if references := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
         limit_to_author_permissions(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
@@ -165,39 +169,39 @@ async def _hide_values(
         why = "until all nodes are upgraded"
         if references:
             raise Conflict(
-                f"{describe(references)}: the files refer to secret variables, which cannot be filled in {why}"
+                f"{describe_unresolved(references)}: the files refer to secret variables, which cannot be filled in {why}"
             )
-        return _record_plain_text(wanted, why), {}, {}
+        return _add_plain_text_note(wanted, why), {}, {}
     referenced = {value for _, value in provenance.referenced}
     plain = {name: value for name, value in values.items() if value not in referenced}
-    if not may_search(call, namespace):
+    if not may_search_for_secrets(call, namespace):
         revealed = provenance.source.revealed if provenance.source else {}
         lacked = next(need.permission for need in _SEARCH if not call.identity.reach(need).holds(namespace))
         # Every deploy may use stack variables. Other secret values, such as a template's, require the permission.
         used = {*(PREFIX + each.variable for each in references), *(PREFIX + name for name in revealed)}
-        if others := sorted(used.intersection(values).difference(name_references(settings.secret_variables))):
+        if others := sorted(used.intersection(values).difference(map_secret_references(settings.secret_variables))):
             names = ", ".join(name.removeprefix(PREFIX) for name in others)
             raise PermissionDenied(
                 f"the files refer to the secret variables {names}, which cannot be filled in without the"
                 f" permission {lacked}"
             )
-        wanted = _record_plain_text(wanted, f"without the permission {lacked}") if plain else wanted
-        return await trio.to_thread.run_sync(move_configs, wanted, ()), values, {}
+        wanted = _add_plain_text_note(wanted, f"without the permission {lacked}") if plain else wanted
+        return await trio.to_thread.run_sync(convert_configs_to_secrets, wanted, ()), values, {}
 
     def hide() -> tuple[DesiredObjects, dict[str, str]]:
-        hidden, found = replace_values(wanted, plain)
+        hidden, found = replace_with_references(wanted, plain)
         notes = (note for spec in hidden.workloads for note in warn_of_exposed_secrets(spec, values))
-        return move_configs(replace(hidden, notes=(*hidden.notes, *notes)), values.values()), found
+        return convert_configs_to_secrets(replace(hidden, notes=(*hidden.notes, *notes)), values.values()), found
 
     wanted, found = await trio.to_thread.run_sync(hide)
     return wanted, values, found
 
 
-def _record_plain_text(wanted: DesiredObjects, why: str) -> DesiredObjects:
+def _add_plain_text_note(wanted: DesiredObjects, why: str) -> DesiredObjects:
     return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
 
 
-def _select_carried(
+def _select_untouched_services(
     state: State, stack: str, source: StoredSource, wanted: DesiredObjects, *, prune: bool
 ) -> DesiredObjects:
     """Return the services of the previous source that a partial deploy leaves running."""
@@ -205,14 +209,14 @@ def _select_carried(
 
     def select(table: str, specs: Mapping[str, W]) -> dict[str, W]:
         left = (name for name in specs if name not in deployed and (name in spared or not prune))
-        return {name: specs[name] for name in left if find_row(state, table, stack, name) is not None}
+        return {name: specs[name] for name in left if find_row_by_name(state, table, stack, name) is not None}
 
     apps, jobs = select("apps", source.apps), select("jobs", source.jobs)
     unsized = frozenset(apps.keys() & source.unsized)
     return DesiredObjects(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=unsized, notes=())
 
 
-def _omit(rendered: Rendered, names: Collection[str]) -> DesiredObjects:
+def _omit_services(rendered: Rendered, names: Collection[str]) -> DesiredObjects:
     """Return the rendered objects without the named services, or the generated secrets that only they use."""
     if not names:
         return rendered.objects
@@ -222,7 +226,7 @@ def _omit(rendered: Rendered, names: Collection[str]) -> DesiredObjects:
     return replace(objects, secrets=secrets, unsized=objects.unsized.difference(names))
 
 
-async def complete_render(call: Call, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
+async def finalize_rendered_objects(call: Call, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Apply preview and clone isolation to the rendered objects, and complete add-on databases. Raises `ApiError`."""
     state = call.state
 
@@ -230,13 +234,15 @@ async def complete_render(call: Call, namespace: str, wanted: DesiredObjects) ->
         isolated = adapt_to_clone(state, namespace, adapt_to_preview(state, namespace, wanted))
         if isolated.refusals:
             raise InvalidRequest("; ".join(map(str, isolated.refusals)))
-        jobs = {name: image_pins.follow_tag(state, spec) for name, spec in isolated.jobs.items()}
-        return provide_databases(state, namespace, isolated if isolated.pins_jobs else replace(isolated, jobs=jobs))
+        jobs = {name: image_pins.unpin_always_pull_job(state, spec) for name, spec in isolated.jobs.items()}
+        return add_database_resources(
+            state, namespace, isolated if isolated.pins_jobs else replace(isolated, jobs=jobs)
+        )
 
     return await trio.to_thread.run_sync(complete)
 
 
-def choose_hidden(state: State, settings: StackSettings, objects: DesiredObjects) -> StackSettings:
+def choose_settings_to_store(state: State, settings: StackSettings, objects: DesiredObjects) -> StackSettings:
     """Return the `settings` to store with a deploy of the rendered `objects`.
 
     To remove a setting, nodes of version 0.7.0 need the record of the file values that it overrides (`hidden`). After
@@ -251,7 +257,7 @@ def choose_hidden(state: State, settings: StackSettings, objects: DesiredObjects
     )
 
 
-def describe_render(
+def make_rendering_record(
     source: StoredSource, rendered: Rendered, objects: DesiredObjects, previous: Rendering
 ) -> Rendering:
     """Build the `Rendering` to store for a deploy of `objects`. Other services keep their entries from `previous`."""
@@ -279,7 +285,9 @@ def record_digests(wanted: DesiredObjects) -> DesiredObjects:
 
     def pin(specs: Mapping[str, W]) -> dict[str, W]:
         return {
-            name: image_pins.Pins(digests_by_image(deployed[name]), []).pin_spec(spec) if name in deployed else spec
+            name: image_pins.ResolvedDigests(digests_by_image(deployed[name]), []).pin_spec(spec)
+            if name in deployed
+            else spec
             for name, spec in specs.items()
         }
 

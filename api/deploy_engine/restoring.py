@@ -8,13 +8,19 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import PlannedChange, as_request, pins_to_request, plan_changes, plan_deletions
+from api.deploy_engine.changes import (
+    PlannedChange,
+    convert_pins_for_request,
+    plan_changes,
+    plan_deletions,
+    to_request_spec,
+)
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.second_writers import check_writers
-from api.deploy_engine.stages import Plan
+from api.deploy_engine.stages import DeployPlan
 from consensus.apply.manual_changes import list_changed_fields
-from consensus.apply.naming import as_written
-from consensus.apply.stack_objects import list_rows
+from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.stack_objects import list_stack_members
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
@@ -26,7 +32,7 @@ from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.apps import data_uses
 from consensus.queries.apps.dependencies import is_stopped, was_one_shot
-from consensus.queries.stacks.stack_deploys import find_row, is_migration, list_deploys
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy, has_completed, has_succeeded
 from consensus.store.state import State
@@ -34,9 +40,9 @@ from consensus.store.state import State
 T = TypeVar("T")
 
 
-def plan_objects(
+def plan_object_restore(
     state: State, stack: str, objects: ReplacedObjects, *, dismisses: bool = False, **options: Any
-) -> Plan:
+) -> DeployPlan:
     """Plan the changes that restore `objects`, in which None means deleted. `options` are fields of `DesiredObjects`.
 
     Raises:
@@ -59,13 +65,13 @@ def plan_objects(
         return [
             *deletions,
             *(
-                each.complete_body(lambda spec: spec)
+                each.with_spec_as_body(lambda spec: spec)
                 for each in plan_changes(state, stack, wanted, dismisses=dismisses)
             ),
         ]
 
     changes = replan(wanted)
-    return Plan(state, stack, wanted, changes, replan, check_writers(state, stack, changes))
+    return DeployPlan(state, stack, wanted, changes, replan, check_writers(state, stack, changes))
 
 
 def plan_rollback(
@@ -76,7 +82,7 @@ def plan_rollback(
     is_requested: bool,
     unsized: Collection[str] = (),
     secrets: Mapping[str, ComposeContent] = {},
-) -> tuple[Plan, list[str]]:
+) -> tuple[DeployPlan, list[str]]:
     """Return the changes that roll a stack back to `replaced`, and warnings about what they cannot undo.
 
     One-shot services that had succeeded get their old specs back, but do not run again.
@@ -91,20 +97,20 @@ def plan_rollback(
     completed = frozenset(
         name
         for name in replaced.completed
-        if apps.get(name) or ((app := find_row(state, "apps", stack, name)) and has_succeeded(state, app))
+        if apps.get(name) or ((app := find_row_by_name(state, "apps", stack, name)) and has_succeeded(state, app))
     )
     for name, old in replaced.apps.items():
-        app = find_row(state, "apps", stack, name)
+        app = find_row_by_name(state, "apps", stack, name)
         if app is None:
             if old is not None and (old.anonymous_volumes or old.image_volumes):
                 warnings.append(f"{name} is recreated, so any anonymous volumes start empty; the old ones are kept")
         elif (is_done := has_completed(state, app)) or name in completed:
-            if is_done and old != as_written(state, app.spec, pins=True):
+            if is_done and old != to_user_facing_spec(state, app.spec, pins=True):
                 warnings.append(f"{name} has completed: what it has done, such as a migration, is not rolled back")
             if old is not None and name not in completed:
                 # Without a recorded success, the old version would run again, on a schema that it does not know.
                 del apps[name]
-        elif not is_requested and old is not None and STACK_LABEL in old.labels and _is_unproven_migration(state, app):
+        elif not is_requested and old is not None and STACK_LABEL in old.labels and _is_new_migration(state, app):
             # Otherwise the rejected version would run when it gets a node, or at the next start.
             warnings.append(f"{name} is deleted, because only failed deploys have had it")
             apps[name] = None
@@ -118,13 +124,13 @@ def plan_rollback(
             volumes = ", ".join(sorted(each if each[0] == "/" else short(each) for each in app.spec.written_volumes))
             warnings.append(f"{name} is rolled back to its earlier image, but the data in {volumes} is not")
     for name, earlier in replaced.jobs.items():
-        job = find_row(state, "jobs", stack, name)
+        job = find_row_by_name(state, "jobs", stack, name)
         if not all(spec.schedule for spec in (earlier, job and job.spec) if spec is not None):
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
-    apps = {name: spec and pins_to_request(state, spec) for name, spec in apps.items()}
+    apps = {name: spec and convert_pins_for_request(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
-    plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
+    plan = plan_object_restore(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
     return plan, [*warnings, *plan.warnings]
 
 
@@ -143,13 +149,13 @@ def _record_kept_version(state: State, stack: str, target: ReplacedObjects, name
     )
 
 
-def _is_unproven_migration(state: State, app: App) -> bool:
+def _is_new_migration(state: State, app: App) -> bool:
     """Return whether the app is a migration that the stack's last successful deploy did not have."""
     current = find_current_deploy(state, app.spec.namespace)
     return current is not None and short(app.name) not in current.objects.apps and is_migration(state, app)
 
 
-def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedObjects:
+def keep_started_services(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedObjects:
     """Adjust the target of a user-requested rollback, so that services started since then keep running.
 
     An automatic rollback stops them again, because their old version may be the reason why they were stopped.
@@ -157,13 +163,15 @@ def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedO
     apps = dict(replaced.apps)
     for name, replicas in replaced.stopped.items():
         if (spec := apps.get(name)) is not None and not spec.replicas:
-            app = find_row(state, "apps", stack, name)
-            if not all(is_stopped(state, each) for each in ([app] if app else list_rows(state, "apps", stack))):
+            app = find_row_by_name(state, "apps", stack, name)
+            if not all(
+                is_stopped(state, each) for each in ([app] if app else list_stack_members(state, "apps", stack))
+            ):
                 apps[name] = replace(spec, replicas=replicas)
     return replace(replaced, apps=apps)
 
 
-def keep_rotations(
+def keep_rotated_versions(
     state: State, stack: str, replaced: ReplacedObjects, undone: StackDeploy | CurrentDeploy
 ) -> ReplacedObjects:
     """Adjust a rollback target so that it does not undo rotations of secrets and configs.
@@ -173,17 +181,17 @@ def keep_rotations(
     """
     previous = [row for row in list_deploys(state, stack) if row.number < undone.number]
     # A version that a superseded deploy stored is not a rotation.
-    earlier = _collect_versions(previous)
+    earlier = _collect_mounted_versions(previous)
     if previous and previous[-1].status is StackDeployStatus.SUPERSEDED:
-        replaced = _complete_rotations(replaced, earlier)
-    running = (as_request(state, find_target_spec(state, app)) for app in list_rows(state, "apps", stack))
-    followed = {(table, mount.name) for table, mount in _list_mounts(running) if mount.version is None}
-    unchanged = _collect_versions([undone])
+        replaced = _apply_rotations_to_all(replaced, earlier)
+    running = (to_request_spec(state, find_target_spec(state, app)) for app in list_stack_members(state, "apps", stack))
+    followed = {(table, mount.name) for table, mount in _list_auto_updating_mounts(running) if mount.version is None}
+    unchanged = _collect_mounted_versions([undone])
 
     def renew(table: str, mount: DataMount) -> DataMount:
-        if mount.is_fixed or mount.on_change == "none" or (table, mount.name) not in followed:
+        if mount.has_fixed_version or mount.on_change == "none" or (table, mount.name) not in followed:
             return mount
-        row = find_row(state, table, stack, mount.name)
+        row = find_row_by_name(state, table, stack, mount.name)
         if row is None or (table, mount.name, row.version) in earlier:
             return mount
         is_kept = (table, mount.name, mount.used_version) in unchanged
@@ -193,18 +201,18 @@ def keep_rotations(
     return replace(replaced, apps=apps)
 
 
-def _complete_rotations(replaced: ReplacedObjects, deployed: Collection[tuple[str, str, int]]) -> ReplacedObjects:
+def _apply_rotations_to_all(replaced: ReplacedObjects, deployed: Collection[tuple[str, str, int]]) -> ReplacedObjects:
     """Apply a secret or config rotation to all apps of a rollback target.
 
     If the target was recorded by two deploys, a rotation between them is reflected in only some of its apps.
     """
-    mounts = _list_mounts(spec for spec in replaced.apps.values() if spec is not None)
-    used = {(table, mount.name, mount.used_version) for table, mount in mounts if not mount.is_fixed}
+    mounts = _list_auto_updating_mounts(spec for spec in replaced.apps.values() if spec is not None)
+    used = {(table, mount.name, mount.used_version) for table, mount in mounts if not mount.has_fixed_version}
     rotated = {(table, name): version for table, name, version in sorted(used.difference(deployed))}
 
     def renew(table: str, mount: DataMount) -> DataMount:
         version = rotated.get((table, mount.name), 0)
-        if mount.is_fixed or mount.on_change == "none" or version <= mount.used_version:
+        if mount.has_fixed_version or mount.on_change == "none" or version <= mount.used_version:
             return mount
         return replace(mount, version=None, skipped=0, pinned=version)
 
@@ -212,12 +220,12 @@ def _complete_rotations(replaced: ReplacedObjects, deployed: Collection[tuple[st
     return replace(replaced, apps=apps)
 
 
-def _collect_versions(deploys: Iterable[StackDeploy | CurrentDeploy]) -> set[tuple[str, str, int]]:
+def _collect_mounted_versions(deploys: Iterable[StackDeploy | CurrentDeploy]) -> set[tuple[str, str, int]]:
     specs = (spec for deploy in deploys for spec in deploy.objects.apps.values() if spec is not None)
-    return {(table, mount.name, mount.used_version) for table, mount in _list_mounts(specs)}
+    return {(table, mount.name, mount.used_version) for table, mount in _list_auto_updating_mounts(specs)}
 
 
-def _list_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, DataMount]]:
+def _list_auto_updating_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, DataMount]]:
     """Yield the secret and config mounts that pick up new versions without a deploy, each with its table."""
     for spec, table in itertools.product(specs, data_uses.FIELDS):
         yield from ((table, each) for each in data_uses.list_data_mounts(spec, table) if each.on_change != "none")

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.route_guards import find_serving, list_missing_guards, name_route
-from consensus.apply.manual_changes import has_fixed_replicas, normalize
-from consensus.apply.naming import as_written
+from api.deploy_engine.route_guards import find_serving_route, format_route, list_missing_guards
+from consensus.apply.manual_changes import has_fixed_replicas, strip_cluster_filled_fields
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import wildcard_of
 from consensus.model.namespace import short
-from consensus.model.spec_merge import list_differences, name_field
+from consensus.model.spec_merge import format_field_name, list_differences
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 
@@ -23,7 +23,7 @@ def warn_of_lost_routes(
 ) -> Iterator[str]:
     changes = {each.name: each.after or each.spec for each in planned if each.kind == "app" and each.operation}
     deleted = {each.name for each in planned if (each.kind, each.verb) == ("app", "delete") and not changes[each.name]}
-    changed = filter(None, (find_row(state, "apps", stack, name) for name in changes))
+    changed = filter(None, (find_row_by_name(state, "apps", stack, name) for name in changes))
     domains = {domain for app in changed for domain in app.spec.domains}
     domains |= {domain for spec in changes.values() if isinstance(spec, AppSpec) for domain in spec.domains}
     domains |= set(map(wildcard_of, domains))
@@ -33,11 +33,11 @@ def warn_of_lost_routes(
     before = {route.key: route for spec in running.values() for route in spec.routes}
     after = {route.key: route for name, spec in coming.items() if name not in deleted for route in spec.routes}
     for route in (each for each in (after | before).values() if each.domain in domains):
-        old, new = find_serving(before, route), find_serving(after, route)
+        old, new = find_serving_route(before, route), find_serving_route(after, route)
         if new is None:
-            yield f"this {noun} removes the domain {name_route(route)}"
+            yield f"this {noun} removes the domain {format_route(route)}"
         elif missing := list_missing_guards(new, old):
-            yield f"this {noun} removes guards from {name_route(route)}: {', '.join(missing)}"
+            yield f"this {noun} removes guards from {format_route(route)}: {', '.join(missing)}"
 
 
 def warn_of_manual_changes(state: State, previous: Rendering, planned: Sequence[PlannedChange]) -> list[str]:
@@ -46,12 +46,15 @@ def warn_of_manual_changes(state: State, previous: Rendering, planned: Sequence[
     for each in (each for each in planned if each.kind in ("app", "job") and each.name in applied):
         if not (isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec)):
             continue
-        old, live, new = map(normalize, (applied[each.name], as_written(state, each.before, pins=True), each.after))
+        old, live, new = map(
+            strip_cluster_filled_fields,
+            (applied[each.name], to_user_facing_spec(state, each.before, pins=True), each.after),
+        )
         paths = set(list_differences(old, live)).intersection(list_differences(live, new))
         if isinstance(live, AppSpec) and not has_fixed_replicas(live):
             paths.discard(("replicas",))
         paths.discard(("suspended",))
-        if fields := sorted(set(map(name_field, paths))):
+        if fields := sorted(set(map(format_field_name, paths))):
             warnings.append(
                 f"{each.name}: this deploy reverts manual changes of {', '.join(fields)}; to keep a change, put it in"
                 " the files, or use `hivemind set`, `hivemind env set` or `hivemind domain add --save`"

@@ -9,13 +9,13 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from api.deploy_engine.route_guards import name_route
-from consensus.model.spec_patch import FieldValue, combine_patches, name_path
+from api.deploy_engine.route_guards import format_route
+from consensus.model.spec_patch import FieldValue, combine_patches, format_dotted_path
 from consensus.model.stack_rendering import StoredSource, Unapplied
 from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
 
 
-def choose_settings(
+def merge_rollback_settings(
     earlier: StackSettings, today: StackSettings, source: StoredSource, *, restores_added: bool
 ) -> tuple[StackSettings, frozenset[str]]:
     """Return the settings for a rollback to `source`, and the names of added services that stay unchanged.
@@ -35,17 +35,17 @@ def choose_settings(
     apps = source.apps.keys() | kept | (earlier.added_services - gone)
     today = _restore_redirects(earlier, _restore_domains(earlier, today, apps), source)
     services = {
-        name: today.services[name] if name in kept else _keep_in_service(earlier.get_service(name), today, name)
+        name: today.services[name] if name in kept else _keep_volumes_and_routes(earlier.get_service(name), today, name)
         for name in sorted({*earlier.services, *today.services} - gone - (added - kept - earlier.added_services))
     }
     for name in today.databases.keys() & earlier.databases.keys() if restores_added else ():
         own = today.services[name]
-        restored = _keep_in_service(earlier.services[name], today, name)
+        restored = _keep_volumes_and_routes(earlier.services[name], today, name)
         services[name] = replace(restored, spec=own.spec, database=own.database)
     return replace(earlier, services=services, retained_images=today.retained_images).compact(), kept
 
 
-def _keep_in_service(earlier: ServiceSettings, settings: StackSettings, name: str) -> ServiceSettings:
+def _keep_volumes_and_routes(earlier: ServiceSettings, settings: StackSettings, name: str) -> ServiceSettings:
     today = settings.get_service(name)
     volumes = list_volume_mounts(today)
     names = {each.value["name"] for each in volumes}
@@ -103,13 +103,15 @@ def _restore_domains(earlier: StackSettings, today: StackSettings, apps: set[str
 
 def list_changed_settings(old: StackSettings, new: StackSettings) -> Iterator[Unapplied]:
     """Yield the names of the settings that differ between `old` and `new`, without their values."""
-    yield from (Unapplied(kind="setting", name=name) for name in _list_changed(old.all_variables, new.all_variables))
+    yield from (
+        Unapplied(kind="setting", name=name) for name in _list_changed_names(old.all_variables, new.all_variables)
+    )
     for service in sorted({*old.services, *new.services}):
         before, after = old.get_service(service), new.get_service(service)
-        names = _list_changed(before.variables, after.variables)
-        names += (name_route(each) for each in {*before.routes} ^ {*after.routes})
-        names += (name_path(each.path) for each in before.patch if each not in after.patch)
-        names += (name_path(each.path) for each in after.patch if each not in before.patch)
+        names = _list_changed_names(before.variables, after.variables)
+        names += (format_route(each) for each in {*before.routes} ^ {*after.routes})
+        names += (format_dotted_path(each.path) for each in before.patch if each not in after.patch)
+        names += (format_dotted_path(each.path) for each in after.patch if each not in before.patch)
         names += (
             name
             for name in ("resources", "replicas", "spec", "database", "extends")
@@ -119,11 +121,11 @@ def list_changed_settings(old: StackSettings, new: StackSettings) -> Iterator[Un
 
 
 def list_changed_variables(old: StackSettings, new: StackSettings) -> Iterator[str]:
-    yield from _list_changed(old.variables, new.variables)
+    yield from _list_changed_names(old.variables, new.variables)
     for service in sorted({*old.services, *new.services}):
-        names = _list_changed(old.get_service(service).variables, new.get_service(service).variables)
+        names = _list_changed_names(old.get_service(service).variables, new.get_service(service).variables)
         yield from (f"{name} of {service}" for name in names)
 
 
-def _list_changed(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:
+def _list_changed_names(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:
     return sorted(name for name in {*old, *new} if old.get(name) != new.get(name))

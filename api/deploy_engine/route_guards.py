@@ -12,12 +12,12 @@ RouteKey = tuple[str, str, bool]
 GUARDS = ("basic_auth", "allow_from", "login")
 
 
-def find_serving(routes: Mapping[RouteKey, HttpRoute], request: HttpRoute) -> HttpRoute | None:
+def find_serving_route(routes: Mapping[RouteKey, HttpRoute], request: HttpRoute) -> HttpRoute | None:
     """Return the route in `routes` that would handle requests for the domain and path of `request`."""
-    return next((routes[key] for key in _list_keys(request) if key in routes), None)
+    return next((routes[key] for key in _list_matching_route_keys(request) if key in routes), None)
 
 
-def _list_keys(request: HttpRoute) -> Iterator[RouteKey]:
+def _list_matching_route_keys(request: HttpRoute) -> Iterator[RouteKey]:
     for domain in (request.domain, wildcard_of(request.domain)):
         if request.exact:
             yield domain, request.path, True
@@ -37,5 +37,5 @@ def inherit_guards(route: HttpRoute, other: HttpRoute | None) -> HttpRoute:
     return replace(route, **{name: getattr(other, name) for name in list_missing_guards(route, other)})
 
 
-def name_route(route: HttpRoute) -> str:
+def format_route(route: HttpRoute) -> str:
     return route.domain + ("" if route.path == "/" else route.path)

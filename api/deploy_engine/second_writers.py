@@ -22,9 +22,13 @@ from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.backups.restores import is_finished
-from consensus.queries.stacks.stack_deploys import find_row
-from consensus.queries.volumes.volume_sharing import accepts_writer, map_written, recall_sharing
+from consensus.queries.backups.restores import is_completed_standalone_app
+from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.volumes.volume_sharing import (
+    allows_concurrent_writer,
+    find_sharing_in_history,
+    map_writable_mounts,
+)
 from consensus.store.state import State
 
 _IGNORED_HOST_PREFIX = "/etc/"
@@ -58,16 +62,18 @@ def check_writers(
     resulting = {
         each.name: spec
         for each in workloads
-        if each.verb != "delete" and (spec := _find_result(state, namespace, each)) is not None and _is_long_lived(spec)
+        if each.verb != "delete"
+        and (spec := _find_resulting_spec(state, namespace, each)) is not None
+        and _is_long_lived(spec)
     }
-    find_present = cache(partial(_find_present, state, namespace))
+    find_present = cache(partial(_find_existing_spec, state, namespace))
     deleted = [find_present(each.name) for each in workloads if each.verb == "delete"]
     warnings = list(_warn_of_mixed_projects(resulting))
-    for pair in _list_pairs(state, namespace, resulting, {each.name for each in workloads}):
+    for pair in _list_writer_pairs(state, namespace, resulting, {each.name for each in workloads}):
         formers = (
             _WriterPair(pair.volume, pair.planned, spec)
             for spec in deleted
-            if spec and pair.volume in map_written(spec)
+            if spec and pair.volume in map_writable_mounts(spec)
         )
         present = find_present(short(pair.planned.name))
         warnings += _evaluate_pair(
@@ -82,13 +88,13 @@ def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
     This never rejects the app, because deploying it separately is how a user lets two apps share a volume.
     """
     name, namespace = short(spec.name), spec.namespace
-    present = map_written(_find_present(state, namespace, name))
+    present = map_writable_mounts(_find_existing_spec(state, namespace, name))
     return [
         f"{short(pair.staying.name)} also writes to {pair.subject}; if {name} replaces it, stop it now, because two"
         " instances of one program can corrupt their data"
-        for pair in _list_pairs(state, namespace, {name: spec}, {name})
+        for pair in _list_writer_pairs(state, namespace, {name: spec}, {name})
         if pair.staying.namespace == namespace and pair.volume not in present
-        if _is_same_program(pair) and not accepts_writer(pair.staying, spec, pair.volume)
+        if _is_same_program(pair) and not allows_concurrent_writer(pair.staying, spec, pair.volume)
     ][:_MAX_WARNINGS]
 
 
@@ -109,16 +115,16 @@ def _evaluate_pair(
     is_member = is_near and pair.staying.labels.get(STACK_LABEL) == namespace
     is_leftover = is_member and project is not None and old not in project
     both = f"{new} and {old}{'' if is_near else f' of namespace {pair.staying.namespace}'}"
-    if pair.volume in map_written(present):
+    if pair.volume in map_writable_mounts(present):
         # They already share the volume, so rejecting the plan would not separate them.
         return [f"{both} both write to {pair.subject}, and {old} is not in this project"] * is_leftover
     is_same = _is_same_program(pair)
     warning = [f"{both} will both write to {pair.subject}, which corrupts the data of most databases"]
-    if accepts_writer(pair.staying, pair.planned, pair.volume):
+    if allows_concurrent_writer(pair.staying, pair.planned, pair.volume):
         return warning * is_leftover
     if not is_near:
         return warning * is_same
-    recalled = recall_sharing(state, namespace, new, old, pair.volume)
+    recalled = find_sharing_in_history(state, namespace, new, old, pair.volume)
     if recalled == "shared":
         return []
     remove = f"`hivemind {'job delete' if isinstance(pair.staying, JobSpec) else 'rm'} {old} -n {namespace}`"
@@ -144,27 +150,27 @@ def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[s
     """
     first: dict[str, WorkloadSpec] = {}
     for name, spec in sorted(resulting.items()):
-        for volume in map_written(spec):
+        for volume in map_writable_mounts(spec):
             other = first.setdefault(volume, spec)
             if other.labels.get(PROJECT_LABEL) != spec.labels.get(PROJECT_LABEL) and not volume.startswith("/"):
                 yield f"{short(other.name)} and {name} both write to volume {volume}, but belong to different projects"
 
 
-def _list_pairs(
+def _list_writer_pairs(
     state: State, namespace: str, resulting: Mapping[str, WorkloadSpec], touched: set[str]
 ) -> Iterator[_WriterPair]:
     staying: dict[str, list[WorkloadSpec]] = {}
     # Each call builds a new spec, and an app may have thousands of volumes.
     find_coming = cache(lambda key: find_target_spec(state, state.apps[key]))
     for _, spec in sorted(resulting.items()):
-        for volume in sorted(map_written(spec)):
+        for volume in sorted(map_writable_mounts(spec)):
             if volume not in staying:
                 writers = _list_writers(state, namespace, volume, find_coming)
                 staying[volume] = [
                     each for each in writers if each.namespace != namespace or short(each.name) not in touched
                 ]
             pairs = (_WriterPair(volume, spec, other) for other in staying[volume])
-            yield from filter(_overlaps, pairs)
+            yield from filter(_mounts_overlap, pairs)
 
 
 def _list_writers(
@@ -172,15 +178,22 @@ def _list_writers(
 ) -> Iterator[WorkloadSpec]:
     """Yield the specs that will write to a namespace's volume or a host path once their rollouts have finished."""
     is_path = volume.startswith("/")
-    row = None if is_path else find_row(state, "volumes", namespace, volume)
+    row = None if is_path else find_row_by_name(state, "volumes", namespace, volume)
     if volume.startswith(_IGNORED_HOST_PREFIX) or (row is not None and not row.is_writable_by_several):
         return
     names = [volume] if is_path else [volume, f"{namespace}/{volume}"]
-    keys = sorted({key for key, _ in state.find_mounting("specs", names)}.union(state.find_mounting("apps", names)))
+    keys = sorted(
+        {key for key, _ in state.find_rows_mounting("specs", names)}.union(state.find_rows_mounting("apps", names))
+    )
     apps = (find_coming(key) for key in keys if key in state.apps)
-    for spec in (*apps, *(state.jobs[key].spec for key in state.find_mounting("jobs", names))):
+    for spec in (*apps, *(state.jobs[key].spec for key in state.find_rows_mounting("jobs", names))):
         is_near = is_path or spec.namespace == namespace
-        if is_near and volume in map_written(spec) and _is_long_lived(spec) and not is_finished(state, spec):
+        if (
+            is_near
+            and volume in map_writable_mounts(spec)
+            and _is_long_lived(spec)
+            and not is_completed_standalone_app(state, spec)
+        ):
             yield spec
 
 
@@ -192,15 +205,15 @@ def _is_long_lived(spec: WorkloadSpec) -> bool:
     return HOOK not in spec.labels and (not isinstance(spec, JobSpec) or bool(spec.schedule))
 
 
-def _find_present(state: State, namespace: str, name: str) -> WorkloadSpec | None:
-    if (app := find_row(state, "apps", namespace, name)) is not None:
+def _find_existing_spec(state: State, namespace: str, name: str) -> WorkloadSpec | None:
+    if (app := find_row_by_name(state, "apps", namespace, name)) is not None:
         return find_target_spec(state, app)
-    return None if (job := find_row(state, "jobs", namespace, name)) is None else job.spec
+    return None if (job := find_row_by_name(state, "jobs", namespace, name)) is None else job.spec
 
 
-def _find_result(state: State, namespace: str, change: PlannedChange) -> WorkloadSpec | None:
+def _find_resulting_spec(state: State, namespace: str, change: PlannedChange) -> WorkloadSpec | None:
     after = change.spec or change.after
-    return after if isinstance(after, WorkloadSpec) else _find_present(state, namespace, change.name)
+    return after if isinstance(after, WorkloadSpec) else _find_existing_spec(state, namespace, change.name)
 
 
 def _list_mounts(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
@@ -211,11 +224,11 @@ def _list_mounts(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
     }
 
 
-def _list_paths(spec: WorkloadSpec, volume: str) -> set[str]:
+def _list_container_paths(spec: WorkloadSpec, volume: str) -> set[str]:
     return {path.rstrip("/") for _, path in _list_mounts(spec, volume)}
 
 
-def _overlaps(pair: _WriterPair) -> bool:
+def _mounts_overlap(pair: _WriterPair) -> bool:
     return any(
         one.startswith(other) or other.startswith(one)
         for one, _ in _list_mounts(pair.planned, pair.volume)
@@ -224,7 +237,7 @@ def _overlaps(pair: _WriterPair) -> bool:
 
 
 def _has_outdated_mount(pair: _WriterPair, declared: frozenset[str] | None) -> bool:
-    return declared is not None and _list_paths(pair.staying, pair.volume).isdisjoint(
+    return declared is not None and _list_container_paths(pair.staying, pair.volume).isdisjoint(
         each.rstrip("/") for each in declared
     )
 
@@ -234,9 +247,9 @@ def _is_same_program(pair: _WriterPair) -> bool:
     one, two = pair.planned, pair.staying
     if isinstance(one, JobSpec) != isinstance(two, JobSpec):
         return False
-    if repository(one.image) == repository(two.image) and one.has_command_of(two):
+    if repository(one.image) == repository(two.image) and one.has_same_command(two):
         return True
     # The image or the options may change together with the name, as from MySQL to MariaDB.
     ports = [{(port.container_port, port.protocol) for port in getattr(spec, "ports", ())} for spec in (one, two)]
-    has_same_path = not _list_paths(one, pair.volume).isdisjoint(_list_paths(two, pair.volume))
+    has_same_path = not _list_container_paths(one, pair.volume).isdisjoint(_list_container_paths(two, pair.volume))
     return has_same_path and not ports[0].isdisjoint(ports[1])

@@ -16,13 +16,13 @@ from api.deploy_engine.submission import Timeout
 from api.views.build_changes import BuildChange
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import env_problems
-from consensus.model.database_variables import MAX_NAMES, list_names
+from consensus.model.database_variables import MAX_NAMES, list_referenced_variables
 from consensus.model.http_route import HttpRoute, matches_route
 from consensus.model.namespace import Name
 from consensus.model.resources import Resources
 from consensus.model.secret_references import PREFIX
-from consensus.model.spec_merge import Path, identify_route, name_variable_mount
-from consensus.model.spec_patch import InvalidPatch, combine_patches, name_path, parse_patch
+from consensus.model.spec_merge import Path, make_env_mount_key, make_route_key
+from consensus.model.spec_patch import InvalidPatch, combine_patches, format_dotted_path, parse_patch
 from consensus.model.stack_build import VARIABLE_NAME
 from consensus.model.stack_settings import AddedDatabase, Amount, Engine, ServiceSettings, StackSettings, Variable
 
@@ -121,8 +121,8 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def list_paths(self) -> Iterator[Path]:
         """Yield the paths of the spec fields that the change sets, excluding those that it unsets."""
         for key in self.variables:
-            yield from (("env", key), ("secrets", name_variable_mount(key)), ("configs", name_variable_mount(key)))
-        yield from (("routes", identify_route(route)) for route in self.routes)
+            yield from (("env", key), ("secrets", make_env_mount_key(key)), ("configs", make_env_mount_key(key)))
+        yield from (("routes", make_route_key(route)) for route in self.routes)
         yield from (("resources", key) for key in self.resources)
         yield from [("replicas",)] * (self.replicas is not UNSET)
         yield from (each.path for each in parse_patch(self.patch))
@@ -155,12 +155,12 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         return bool(self.variables) or any(each != ServiceChange() for each in self.services.values())
 
     @property
-    def is_empty(self) -> bool:
+    def is_database_empty(self) -> bool:
         return not (self.needs_deploy or self.build.list_fields())
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""
-        if self.is_empty:
+        if self.is_database_empty:
             yield "variables", "expected at least one change here, in `services` or in `build`"
         yield from _list_variable_problems(self.variables)
         for name, given in self.variables.items():
@@ -168,10 +168,10 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             if given is not None and not (VARIABLE_NAME if is_secret else _STACK_VARIABLE).fullmatch(name):
                 yield "variables", f"expected names of letters, digits and underscores, got {name[:80]!r}"
         for name, change in self.services.items():
-            yield from ((f"services.{name}.{field}", text) for field, text in _list_problems(name, change))
+            yield from ((f"services.{name}.{field}", text) for field, text in _list_service_problems(name, change))
 
 
-def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
+def _list_service_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
     yield from _list_variable_problems(change.variables)
     if any(
         isinstance(each, VariableChange) and each.override_database is not None for each in change.variables.values()
@@ -213,22 +213,24 @@ def _list_field_problems(name: str, change: ServiceChange) -> Iterator[tuple[str
     try:
         entries = parse_patch(change.patch)
     except InvalidPatch as error:
-        yield f"patch.{name_path(error.path)}", str(error)
+        yield f"patch.{format_dotted_path(error.path)}", str(error)
         return
     for each in entries:
         if each.path[0] == "labels" and each.path[-1] in OWNER_LABELS:
-            yield f"patch.{name_path(each.path)}", "expected another label: this one belongs to the cluster"
+            yield f"patch.{format_dotted_path(each.path)}", "expected another label: this one belongs to the cluster"
 
 
 def _list_variable_problems(changes: VariableChanges) -> Iterator[tuple[str, str]]:
-    yield from env_problems("variables", _map_values(changes))
+    yield from env_problems("variables", _map_variable_values(changes))
     for name, given in changes.items():
-        names = list(list_names(given.value)) if isinstance(given, VariableChange) and given.expand else []
+        names = (
+            list(list_referenced_variables(given.value)) if isinstance(given, VariableChange) and given.expand else []
+        )
         if "" in names or len(names) > MAX_NAMES:
             yield f"variables.{name[:80]}", f"expected at most {MAX_NAMES} of ${{NAME}}, and $$ for a dollar sign"
 
 
-def _map_values(changes: VariableChanges) -> dict[str, str]:
+def _map_variable_values(changes: VariableChanges) -> dict[str, str]:
     return {name: each.value if isinstance(each, VariableChange) else each or "" for name, each in changes.items()}
 
 
@@ -265,10 +267,12 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
     if change.spec is None:
         return ServiceSettings()
     routes = {route.key: route for route in settings.routes if not change.removes(route)}
-    routes = {key: route for key, route in routes.items() if f"routes.{identify_route(route)}" not in change.unset}
+    routes = {key: route for key, route in routes.items() if f"routes.{make_route_key(route)}" not in change.unset}
     # A new value replaces a stored removal.
     named = set(change.list_paths())
-    kept = (each for each in settings.patch if each.path not in named and name_path(each.path) not in change.unset)
+    kept = (
+        each for each in settings.patch if each.path not in named and format_dotted_path(each.path) not in change.unset
+    )
     resources = {key: each for key, each in {**settings.resources, **change.resources}.items() if each is not None}
     return ServiceSettings(
         variables=_patch_variables(settings.variables, change.variables),
@@ -283,7 +287,7 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
 
 
 def _convert_database(change: DatabaseChange) -> AddedDatabase:
-    """Convert a database change to its stored form. `complete_databases` must have filled in the defaults."""
+    """Convert a database change to its stored form. `fill_database_defaults` must have filled in the defaults."""
     assert change.variable is not None
     assert change.services is not UNSET
     return AddedDatabase(engine=change.engine, variable=change.variable, services=change.services)

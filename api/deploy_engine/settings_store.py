@@ -15,9 +15,9 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from api.deploy_engine.database_specs import make_spec
-from api.deploy_engine.secret_rows import find_secret, plan_write
+from api.deploy_engine.secret_rows import find_secret, plan_secret_write
 from api.deploy_engine.variable_import import import_git_variables
-from api.deploy_engine.variable_secrets import find_named_secrets, resolve_variables
+from api.deploy_engine.variable_secrets import find_referenced_secrets, resolve_variables
 from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, Unavailable
@@ -58,7 +58,7 @@ def get_git_variables(config: PipelineStack) -> GitVariables:
     return GitVariables(**{name: getattr(config, name) for name in GitVariables.__struct_fields__})
 
 
-def find_settings_home(state: State, stack: str) -> str:
+def find_settings_namespace(state: State, stack: str) -> str:
     """Return the namespace that holds the stack's settings and their secrets. A preview uses its production stack's."""
     preview = state.previews.get(stack)
     return preview.stack if preview is not None and preview.has_namespace else stack
@@ -114,7 +114,7 @@ class SettingsStore:
         is_last = self._import is not None and self._import.version == version
         return self._complete(stored, is_newest=is_last and self._state.feature_level >= ONE_VARIABLE_STORE)
 
-    def read_saved(self, data: bytes | None) -> StackSettings:
+    def read_from_backup(self, data: bytes | None) -> StackSettings:
         """Decode the settings saved in a backup. `data` is None if the backup has none."""
         return self._complete(StackSettings() if data is None else self._decode(data), is_newest=False)
 
@@ -165,7 +165,7 @@ def open_store(call: Call, stack: str) -> SettingsStore:
         return SettingsStore(call.state, call.deps.secret_values.open, stack)
 
 
-def load_deployed(call: Call, stack: str, version: int = 0) -> StackSettings:
+def load_own_settings(call: Call, stack: str, version: int = 0) -> StackSettings:
     """Return a version of the stack's own settings, by default the newest. Raises ApiError."""
     store = open_store(call, stack)
     with translate_unavailable():
@@ -173,18 +173,18 @@ def load_deployed(call: Call, stack: str, version: int = 0) -> StackSettings:
         return resolve_variables(call.state, call.deps.secret_values.open, stack, settings)
 
 
-def load_first(call: Call, stack: str) -> StackSettings:
+def load_initial_settings(call: Call, stack: str) -> StackSettings:
     """Return the settings of a deploy made before any settings were stored. Raises `ApiError`."""
     with translate_unavailable():
         return resolve_variables(call.state, call.deps.secret_values.open, stack, open_store(call, stack).read(0))
 
 
-def load_version(call: Call, stack: str, version: int) -> StackSettings | None:
+def load_settings_version(call: Call, stack: str, version: int) -> StackSettings | None:
     """Return the settings at `version`, or None if that version is no longer stored. Raises `ApiError`."""
     if not version:
-        return load_first(call, stack)
+        return load_initial_settings(call, stack)
     row = find_secret(call.state, stack, SETTINGS_SECRET)
-    return load_deployed(call, stack, version) if row is not None and version in row.versions else None
+    return load_own_settings(call, stack, version) if row is not None and version in row.versions else None
 
 
 def load_settings(call: Call, stack: str) -> StackSettings:
@@ -198,7 +198,7 @@ def load_settings(call: Call, stack: str) -> StackSettings:
 
 def read_settings(state: State, open_secret: OpenSecret, stack: str) -> StackSettings:
     """Return the settings of a stack or preview, including secret values. Raises `SecretUnavailable` or `Conflict`."""
-    home, config = find_settings_home(state, stack), find_git_config(state, stack)
+    home, config = find_settings_namespace(state, stack), find_git_config(state, stack)
     has_store = state.feature_level >= STACK_SETTINGS
     settings = SettingsStore(state, open_secret, home).read_newest() if has_store else StackSettings()
     if home != stack:
@@ -238,10 +238,10 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
         name: ServiceSettings(
             routes=tuple(route for route in each.routes if route.basic_auth is None),
             resources=each.resources,
-            spec=each.spec and _select_spec(each.spec, each.database),
+            spec=each.spec and _strip_spec_for_preview(each.spec, each.database),
             database=each.database,
             extends=each.extends,
-            patch=tuple(filter(None, map(_select_field, each.patch))),
+            patch=tuple(filter(None, map(_strip_patch_for_preview, each.patch))),
         )
         for name, each in production.services.items()
     }
@@ -249,7 +249,7 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
     return StackSettings(services=services, build=production.build).compact()
 
 
-def _select_field(entry: FieldValue) -> FieldValue | None:
+def _strip_patch_for_preview(entry: FieldValue) -> FieldValue | None:
     """Return a patch entry without variables, secrets and config files, also in sidecars, or None to drop it."""
     path, value = entry.path, entry.value
     if path[0] in SIDE_FIELDS and len(path) == 2 and value is not None:
@@ -258,7 +258,7 @@ def _select_field(entry: FieldValue) -> FieldValue | None:
     return None if field in _PRIVATE_FIELDS and value is not None else entry
 
 
-def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
+def _strip_spec_for_preview(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
     """Return the spec of a settings-defined service for a preview, without production's variables and secrets.
 
     A database gets a new password, because the preview's namespace has none.
@@ -268,24 +268,24 @@ def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
     return make_spec(spec.name, database.engine, spec.image)
 
 
-def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
+def limit_to_settings_author(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
     """Restrict the request to the permissions of the user who wrote the settings.
 
     For a Git stack's variables, the limits of its pipeline apply instead.
 
     Raises `Conflict` if the variables in `variables_secret` cannot be read, because they would otherwise become empty.
     """
-    state, home = call.state, find_settings_home(call.state, stack)
+    state, home = call.state, find_settings_namespace(call.state, stack)
     if error := settings.unreadable.get("variables_secret"):
         raise Conflict(f"variables_secret: {error}; store the stack's variables there, or an empty text for none")
     is_git = find_git_config(state, stack) is not None
-    if has_own_input(settings) or (not is_git and settings.git_variables != GitVariables()):
+    if has_non_pipeline_settings(settings) or (not is_git and settings.git_variables != GitVariables()):
         limit_to_author_permissions(call, find_secret(state, home, SETTINGS_SECRET), stack, version)
-    for row in () if is_git else find_named_secrets(state, home, settings):
+    for row in () if is_git else find_referenced_secrets(state, home, settings):
         limit_to_author_permissions(call, row, stack)
 
 
-def has_own_input(settings: StackSettings) -> bool:
+def has_non_pipeline_settings(settings: StackSettings) -> bool:
     """Return whether the settings contain anything besides the variables that a Git pipeline also lists."""
     has_secret = any(each.is_secret and not each.secret for each in settings.variables.values())
     return bool(settings.services or settings.build.digest) or has_secret
@@ -306,17 +306,17 @@ def plan_settings(
         settings = replace(settings, variables=newest.variables, variables_secret=newest.variables_secret)
     if (data := store.encode_change(settings)) is not None:
         call.depend_on_name("secrets", stack, SETTINGS_SECRET)
-        operations["settings"] = replace(plan_version(store, stack, data), author_rights=rights)
-    return operations | plan_view(call.state, stack, settings)
+        operations["settings"] = replace(plan_settings_write(store, stack, data), author_rights=rights)
+    return operations | plan_pipeline_variable_sync(call.state, stack, settings)
 
 
-def plan_version(store: SettingsStore, stack: str, data: bytes) -> RecordWrite:
+def plan_settings_write(store: SettingsStore, stack: str, data: bytes) -> RecordWrite:
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64"}
     new = {"description": DESCRIPTION, "labels": {STACK_LABEL: stack}} if store.row is None else {}
-    return plan_write(store.row, stack, SETTINGS_SECRET, content | new)
+    return plan_secret_write(store.row, stack, SETTINGS_SECRET, content | new)
 
 
-def show_variables(
+def add_variables_to_config(
     state: State, stack: str, config: PipelineStack, settings: StackSettings, coming: Collection[str] = ()
 ) -> PipelineStack:
     """Return the pipeline `config` with the variables of `settings`.
@@ -333,7 +333,9 @@ def show_variables(
     return replace(config, **asdict(replace(view, secret_variables=named, variables_secret=shared)))
 
 
-def plan_view(state: State, stack: str, settings: StackSettings, coming: Collection[str] = ()) -> dict[str, Operation]:
+def plan_pipeline_variable_sync(
+    state: State, stack: str, settings: StackSettings, coming: Collection[str] = ()
+) -> dict[str, Operation]:
     """Return the API operation that copies the variables of `settings` into the stack's pipeline, or {}.
 
     The key is the operation's name in error messages.
@@ -341,7 +343,7 @@ def plan_view(state: State, stack: str, settings: StackSettings, coming: Collect
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or (config := pipeline.spec.stack_config) is None or pipeline.preview_of is not None:
         return {}
-    if (shown := show_variables(state, stack, config, settings, coming)) == config:
+    if (shown := add_variables_to_config(state, stack, config, settings, coming)) == config:
         return {}
     body = {**msgspec.to_builtins(replace(pipeline.spec, stack_config=shown)), "name": stack, "namespace": stack}
     return {f"pipeline {stack}": RecordWrite("PUT", f"/cicd/pipelines/{stack}?namespace={stack}", body)}

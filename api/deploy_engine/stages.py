@@ -14,19 +14,23 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, is_present
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.moves import Endpoints, list_moving
-from consensus.apply.naming import as_written
+from api.deploy_engine.moves import RoutesAndPorts, list_moving
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.volumes.volume_sharing import accepts_writer, map_written, recall_sharing
+from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.volumes.volume_sharing import (
+    allows_concurrent_writer,
+    find_sharing_in_history,
+    map_writable_mounts,
+)
 from consensus.store.names import find_key
 from consensus.store.state import State
 
 Stage = Literal["first", "last"]
 
 
-class Plan(Struct, frozen=True):
+class DeployPlan(Struct, frozen=True):
     """A deploy plan: the changes that lead from `state` to `wanted`.
 
     `replan` is a blocking function that returns the changes for a different desired state.
@@ -52,19 +56,23 @@ def plan_first_stage(
     state: State, namespace: str, wanted: DesiredObjects, planned: Sequence[PlannedChange]
 ) -> FirstStage | None:
     """Return the first stage of the plan for `wanted`, or None if there is nothing to defer."""
-    home = map_namespaces(state, "apps")
+    home = make_namespace_lookup(state, "apps")
     keys = {
         each.name: find_key(home, namespace, each.name) for each in planned if each.kind == "app" and each.operation
     }
     stored = {name: state.apps[key].spec for name, key in keys.items() if key is not None}
     if not stored and all(each.verb != "delete" for each in planned):
         return None
-    present = {name: as_written(state, spec) for name, spec in stored.items()}
+    present = {name: to_user_facing_spec(state, spec) for name, spec in stored.items()}
     changing = {name: spec for name, spec in wanted.apps.items() if name in keys}
     # An app that is replaced by a job of the same name, or vice versa, must give up the name immediately.
     names = wanted.apps.keys() | wanted.jobs.keys()
-    leaving = {name for name, old in present.items() if name not in names and _may_stay(state, old, changing, present)}
-    apps, held = dict(wanted.apps), Endpoints.of(*(present[name] for name in leaving))
+    leaving = {
+        name
+        for name, old in present.items()
+        if name not in names and _can_run_beside_successors(state, old, changing, present)
+    }
+    apps, held = dict(wanted.apps), RoutesAndPorts.of(*(present[name] for name in leaving))
     for name, moving in list_moving(present, changing).items():
         if name not in changing:
             continue
@@ -74,7 +82,7 @@ def plan_first_stage(
             apps[name], held = same, held | moving
     coming = {}
     for name, spec in changing.items():
-        taken = (held & Endpoints.of(spec)) - Endpoints.of(present.get(name))
+        taken = (held & RoutesAndPorts.of(spec)) - RoutesAndPorts.of(present.get(name))
         if taken and apps[name] is spec:
             apps[name] = taken.remove_from(spec)
             coming[name] = _list_coming_ports(spec)
@@ -89,13 +97,13 @@ def plan_first_stage(
     return FirstStage(replace(wanted, apps=apps, spared=wanted.spared | spared), deferred, coming)
 
 
-def plan_adoption_stage(plan: Plan) -> FirstStage:
+def plan_adoption_stage(plan: DeployPlan) -> FirstStage:
     """Return the first stage of adopting a running Compose project: the apps without their ports and domains.
 
     They receive no traffic yet, so that a rollback loses no writes.
     """
-    public = {name: spec for name, spec in plan.wanted.apps.items() if Endpoints.of(spec)}
-    apps = {**plan.wanted.apps, **{name: Endpoints.of(spec).remove_from(spec) for name, spec in public.items()}}
+    public = {name: spec for name, spec in plan.wanted.apps.items() if RoutesAndPorts.of(spec)}
+    apps = {**plan.wanted.apps, **{name: RoutesAndPorts.of(spec).remove_from(spec) for name, spec in public.items()}}
     deferred = [each for each in plan.changes if each.kind == "app" and each.name in public]
     coming = {name: _list_coming_ports(spec) for name, spec in public.items()}
     return FirstStage(replace(plan.wanted, apps=apps), deferred, coming)
@@ -106,7 +114,9 @@ def _list_coming_ports(spec: AppSpec) -> ComingPorts:
     return ComingPorts(routed=sorted(spec.routed_ports), published=sorted(published))
 
 
-def _may_stay(state: State, old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:
+def _can_run_beside_successors(
+    state: State, old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]
+) -> bool:
     """Return whether an old app can run alongside its successors.
 
     It cannot if they conflict over ports, devices or a volume: two databases on one volume would destroy it.
@@ -115,11 +125,11 @@ def _may_stay(state: State, old: AppSpec, changing: Mapping[str, AppSpec], prese
         had = present.get(name)
         if old.bound_ports & new.bound_ports or (old.devices and new.devices and not (had and had.devices)):
             return False
-        for volume in map_written(old).keys() & map_written(new):
+        for volume in map_writable_mounts(old).keys() & map_writable_mounts(new):
             is_successor = (
-                volume not in map_written(had)
-                or recall_sharing(state, old.namespace, old.name, name, volume) == "apart"
+                volume not in map_writable_mounts(had)
+                or find_sharing_in_history(state, old.namespace, old.name, name, volume) == "apart"
             )
-            if is_successor and not accepts_writer(old, new, volume):
+            if is_successor and not allows_concurrent_writer(old, new, volume):
                 return False
     return True

@@ -16,11 +16,11 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpoint, make_id, plan_checkpoint
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
+from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpoint, make_checkpoint_id, plan_checkpoint
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_deploy_record, plan_deploy_start, plan_rendering_write
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, dry_run_plan, execute
-from api.deploy_engine.stages import FirstStage, Plan, Stage, plan_first_stage
-from api.deploy_engine.successors import check_successors, explain_no_successor
+from api.deploy_engine.stages import DeployPlan, FirstStage, Stage, plan_first_stage
+from api.deploy_engine.successors import check_replacements_can_start, explain_no_successor
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import (
@@ -39,13 +39,13 @@ from consensus.model.adoption import Adoption
 from consensus.model.operation import Activity, Step
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.stacks.operations import list_conflicts
 from consensus.queries.stacks.stack_deploys import (
     find_checkpoint,
     find_newest_deploy,
     find_open_deploy,
-    find_row,
+    find_row_by_name,
     list_deploys,
 )
 from consensus.queries.stacks.stack_rendering import find_rendering
@@ -58,7 +58,7 @@ _OBJECT_TABLES = ("apps", "jobs", "volumes", "secrets", "config_files", "network
 MAX_PLAN_ATTEMPTS = 5
 
 
-class Submission(Struct, frozen=True, kw_only=True):
+class SubmitOptions(Struct, frozen=True, kw_only=True):
     """The options for submitting a stack deploy.
 
     Attributes:
@@ -94,16 +94,16 @@ class Submission(Struct, frozen=True, kw_only=True):
         if self.atomic and self.stage is not None:
             raise InvalidRequest("stage: expected none with `atomic`, for which the cluster applies the stages")
         if self.atomic and state.feature_level < STACK_DEPLOYS:
-            raise translate_refusal(refuse_level(state.feature_level, STACK_DEPLOYS))
+            raise translate_refusal(refuse_feature_level(state.feature_level, STACK_DEPLOYS))
 
 
-UNRECORDED, CHART = Submission(is_recorded=False), Submission(is_chart=True)
+UNRECORDED, CHART = SubmitOptions(is_recorded=False), SubmitOptions(is_chart=True)
 
 
-async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_stack_change(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `attempt`, retrying if it is rejected after a concurrent change to the stack."""
     for _ in range(MAX_PLAN_ATTEMPTS):
-        seen, warnings = _observe_changes(call.state, stack), list(call.image_warnings)
+        seen, warnings = _make_stack_change_marker(call.state, stack), list(call.image_warnings)
         try:
             return await attempt()
         except Exception as error:
@@ -111,24 +111,24 @@ async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]
             if isinstance(failure, Overtaken) and call.decision is not None:
                 # The whole handler must run again, because the inputs of `attempt` may be outdated, too.
                 raise
-            if not isinstance(failure, Conflict | NotFound) or _observe_changes(call.state, stack) == seen:
+            if not isinstance(failure, Conflict | NotFound) or _make_stack_change_marker(call.state, stack) == seen:
                 raise failure from error
         call.image_warnings[:] = warnings
     raise Overtaken(f"another deploy of stack {stack!r} has changed it meanwhile")
 
 
-def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, set[str], list[object]]:
+def _make_stack_change_marker(state: State, stack: str) -> tuple[StackDeploy | None, set[str], list[object]]:
     """Return a value that changes whenever the stack does: its newest deploy, its rollouts and its objects' keys.
 
     Rollouts are included because the leader also starts them without a deploy.
     """
     apps = (state.apps[name] for name in state.changing_apps)
     rollouts = {app.rollout for app in apps if app.rollout and app.spec.namespace == stack}
-    keys: list[object] = [state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _OBJECT_TABLES]
+    keys: list[object] = [state.get_indexed_keys(lookups.IN_NAMESPACE[table], stack) for table in _OBJECT_TABLES]
     return find_newest_deploy(state, stack), rollouts, keys
 
 
-def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed | None:
+def find_resumable_deploy(call: Call, stack: str, submission: SubmitOptions) -> Deployed | None:
     """Return the deploy that an earlier attempt of this pipeline run submitted, so that no migration runs twice."""
     run = call.identity.run
     rows = list_deploys(call.state, stack) if run is not None and submission.atomic else ()
@@ -142,7 +142,7 @@ def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed 
     return Deployed(objects, [], checkpoint=row.checkpoint or None, deploy=row.number)
 
 
-def must_queue(plan: Plan, submission: Submission) -> bool:
+def must_queue(plan: DeployPlan, submission: SubmitOptions) -> bool:
     """Return whether the deploy must be queued behind earlier operations.
 
     If a user's own rollout is in the way, the cluster rejects the deploy instead.
@@ -157,7 +157,7 @@ def must_queue(plan: Plan, submission: Submission) -> bool:
     return bool(blockers) and not blockers.has_foreign
 
 
-def _can_queue(plan: Plan, submission: Submission) -> bool:
+def _can_queue(plan: DeployPlan, submission: SubmitOptions) -> bool:
     """Return whether the deploy may be queued.
 
     Staged deploys and Helm charts may not be, because their client or hooks expect the objects to exist on submission.
@@ -166,32 +166,32 @@ def _can_queue(plan: Plan, submission: Submission) -> bool:
     return is_whole and plan.state.feature_level >= STACK_DEPLOYS
 
 
-def awaits_restore(plan: Plan) -> bool:
+def awaits_restore(plan: DeployPlan) -> bool:
     claims = list_conflicts(plan.state, Step.DEPLOY, plan.stack)
     return any(each.activity in (Activity.RESTORE_FETCH, Activity.RESTORE_START) for each in claims)
 
 
-def is_migrating(plan: Plan) -> bool:
+def is_migrating(plan: DeployPlan) -> bool:
     """Return whether a migration is running, in which case even an immediate deploy or rollback is queued."""
     return any(each.activity is Activity.MIGRATION for each in list_conflicts(plan.state, Step.DEPLOY, plan.stack))
 
 
-def _find_blockers(plan: Plan) -> Blockers:
+def _find_blockers(plan: DeployPlan) -> Blockers:
     changes = [each for each in plan.changes if each.kind in ("app", "job") and each.operation is not None]
     updated = [each.name for each in changes if each.verb == "update"]
     return find_blockers(plan.state, plan.stack, updated) if changes else Blockers()
 
 
 async def plan_first_changes(
-    call: Call, plan: Plan, *, has_stages: bool = True
+    call: Call, plan: DeployPlan, *, has_stages: bool = True
 ) -> tuple[list[PlannedChange], FirstStage | None]:
     """Validate the whole plan. Return the changes to make now, and the first stage if the deploy is split."""
     now, first = await _split_stages(call, plan) if has_stages else (plan.changes, None)
-    check_successors(plan.state, plan.stack, now)
+    check_replacements_can_start(plan.state, plan.stack, now)
     return now, first
 
 
-async def predict_stops(call: Call, plan: Plan, submission: Submission) -> list[str]:
+async def check_service_replacements(call: Call, plan: DeployPlan, submission: SubmitOptions) -> list[str]:
     """In a dry run, check whether the deploy would stop a service whose replacement cannot start.
 
     Raises `Conflict` or returns warnings. A dry run without stages, as in `stack diff`, may precede either kind of
@@ -205,7 +205,7 @@ async def predict_stops(call: Call, plan: Plan, submission: Submission) -> list[
     return [] if submission.has_stages else [f"a deploy that is not atomic, as with --detach, is refused: {reason}"]
 
 
-async def _split_stages(call: Call, plan: Plan) -> tuple[list[PlannedChange], FirstStage | None]:
+async def _split_stages(call: Call, plan: DeployPlan) -> tuple[list[PlannedChange], FirstStage | None]:
     first = await trio.to_thread.run_sync(plan_first_stage, plan.state, plan.stack, plan.wanted, plan.changes)
     if first is None:
         return plan.changes, None
@@ -219,7 +219,7 @@ async def _split_stages(call: Call, plan: Plan) -> tuple[list[PlannedChange], Fi
     return (plan.changes if first is None else early), first
 
 
-async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> Deployed:
+async def submit(call: Call, plan: DeployPlan, submission: SubmitOptions, more: Mapping[str, Operation]) -> Deployed:
     """Commit the changes that a stack deploy makes immediately. If this raises `ApiError`, nothing has changed."""
     state, stack, first = plan.state, plan.stack, None
     is_recorded = submission.is_recorded and state.feature_level >= STACK_DEPLOYS
@@ -237,18 +237,18 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
     checkpoint = await trio.to_thread.run_sync(record)
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint)]
     deferred, number = [] if first is None else first.deferred, None
-    needs_row = _needs_row(plan, submission, more)
+    needs_row = _needs_deploy_record(plan, submission, more)
     if is_recorded and not is_queued and (needs_row or plan.wanted.rendering != find_rendering(state, stack)):
-        records += plan_rendering(plan, first)
+        records += plan_rendering_write(plan, first)
     resumed = find_open_deploy(state, stack) if submission.stage == "last" else None
-    if is_recorded and resumed is not None and resumed.fingerprint == _fingerprint(call, submission):
-        row = await trio.to_thread.run_sync(make_row, plan, call.author, submission.source)
+    if is_recorded and resumed is not None and resumed.fingerprint == _hash_request_content(call, submission):
+        row = await trio.to_thread.run_sync(make_deploy_record, plan, call.author, submission.source)
         step = partial(AdvanceStackDeploy, stack=stack, number=resumed.number, version=resumed.version)
         records.append(step(status=StackDeployStatus.FINISHING, applied=row.changes))
         number = resumed.number
     elif is_recorded and needs_row:
         describe = partial(
-            make_row,
+            make_deploy_record,
             plan,
             call.author,
             submission.source,
@@ -256,12 +256,12 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
             status=StackDeployStatus.QUEUED if is_queued else StackDeployStatus.APPLYING,
             mode=submission.mode,
             checkpoint="" if checkpoint is None else checkpoint.id,
-            fingerprint=_fingerprint(call, submission) if submission.stage else "",
+            fingerprint=_hash_request_content(call, submission) if submission.stage else "",
             timeout_s=submission.timeout_s,
             adoption=submission.adoption,
         )
         row = await trio.to_thread.run_sync(describe)
-        records.append(plan_begin(plan, row, pending))
+        records.append(plan_deploy_start(plan, row, pending))
         number = row.number
     done = await execute(call, now, more, records)
     removals = _warn_of_removals(plan) if is_recorded and submission.mode == "immediate" else []
@@ -278,8 +278,8 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
 
 def _make_checkpoint(
     call: Call,
-    plan: Plan,
-    submission: Submission,
+    plan: DeployPlan,
+    submission: SubmitOptions,
     now: Sequence[PlannedChange],
     first: FirstStage | None,
     *,
@@ -290,14 +290,14 @@ def _make_checkpoint(
     state, stack, is_of_run = plan.state, plan.stack, call.identity.run is not None
     known, is_last = state.last_deploys.get(stack), submission.stage == "last"
     is_deploy = submission.is_recorded and not is_last and state.feature_level >= STACK_DEPLOYS
-    inherits = is_deploy and _inherits_target(plan, is_queued=is_queued)
+    inherits = is_deploy and _inherits_rollback_target(plan, is_queued=is_queued)
     extends = inherits or (is_last and known is not None and known.is_open)
     found = make_checkpoint(state, stack, now, first=first, is_of_run=is_of_run, extends=extends, has_more=is_queued)
     # With a new id, the client of the superseded deploy cannot roll this one back.
-    return replace(found, id=make_id(), is_of_run=is_of_run) if found is not None and inherits else found
+    return replace(found, id=make_checkpoint_id(), is_of_run=is_of_run) if found is not None and inherits else found
 
 
-def _inherits_target(plan: Plan, *, is_queued: bool) -> bool:
+def _inherits_rollback_target(plan: DeployPlan, *, is_queued: bool) -> bool:
     """Return whether an earlier deploy is unfinished, so that this deploy must take over its rollback target."""
     known, previous = plan.state.last_deploys.get(plan.stack), find_open_deploy(plan.state, plan.stack)
     if known is not None and known.is_open:
@@ -311,41 +311,41 @@ def _inherits_target(plan: Plan, *, is_queued: bool) -> bool:
     return is_unproven or previous.status is StackDeployStatus.QUEUED or bool(blockers.aborts or blockers.later_aborts)
 
 
-def _is_changing(plan: Plan) -> bool:
+def _has_changes(plan: DeployPlan) -> bool:
     return any(each.operation is not None for each in plan.changes)
 
 
-def _needs_row(plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> bool:
+def _needs_deploy_record(plan: DeployPlan, submission: SubmitOptions, more: Mapping[str, Operation]) -> bool:
     """Return whether the request needs a record in the deploy history.
 
     A non-atomic deploy that only repeats the last one needs none.
     """
-    if submission.mode == "atomic" or _is_changing(plan) or must_queue(plan, submission):
+    if submission.mode == "atomic" or _has_changes(plan) or must_queue(plan, submission):
         return True
     newest = find_newest_deploy(plan.state, plan.stack)
-    is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_only_observed(newest)
+    is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_only_monitoring(newest)
     return submission.stage != "last" and (bool(more) or not is_settled)
 
 
-def _is_only_observed(row: StackDeploy) -> bool:
+def _is_only_monitoring(row: StackDeploy) -> bool:
     return row.status is StackDeployStatus.APPLYING and row.mode != "atomic" and not row.has_deferred_changes
 
 
-def _fingerprint(call: Call, submission: Submission) -> str:
+def _hash_request_content(call: Call, submission: SubmitOptions) -> str:
     # Keyed, because the content has secrets.
     content = msgspec.json.encode(submission.content, order="sorted")
     return hashlib.blake2b(content, digest_size=12, key=call.deps.fingerprint_key()).hexdigest()
 
 
-def _refuse_late_stage(call: Call, plan: Plan, submission: Submission) -> None:
+def _refuse_late_stage(call: Call, plan: DeployPlan, submission: SubmitOptions) -> None:
     """Raise `Conflict` if a last stage arrives after its first stage was superseded or rolled back.
 
     A last stage contains the whole project again, so it would undo any deploy that followed its first stage.
     """
     newest = find_newest_deploy(plan.state, plan.stack)
-    if newest is None or not _is_changing(plan):
+    if newest is None or not _has_changes(plan):
         return
-    if newest.fingerprint != _fingerprint(call, submission):
+    if newest.fingerprint != _hash_request_content(call, submission):
         raise Conflict(
             f"stage: the newest deploy of stack {plan.stack!r}, number {newest.number} by {newest.author.username}, is"
             " not the first stage of this request, so this one is superseded"
@@ -354,13 +354,13 @@ def _refuse_late_stage(call: Call, plan: Plan, submission: Submission) -> None:
         raise Conflict(f"stage: deploy {newest.number} of stack {plan.stack!r} was rolled back: {newest.message}")
 
 
-def _warn_of_removals(plan: Plan) -> list[str]:
+def _warn_of_removals(plan: DeployPlan) -> list[str]:
     state = plan.state
     names = (each.name for each in plan.changes if (each.kind, each.verb) == ("app", "delete"))
     serving = sorted(
         name
         for name in names
-        if any(map(state.serves, state.list_app_tasks(find_row(state, "apps", plan.stack, name).name)))
+        if any(map(state.serves, state.list_app_tasks(find_row_by_name(state, "apps", plan.stack, name).name)))
     )
     return [
         f"{name} was serving, and is deleted without waiting for the other services; with --atomic (`atomic` in the"

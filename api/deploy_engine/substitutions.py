@@ -22,7 +22,7 @@ from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.notes import Note
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.expansion import limit_document, spend
+from consensus.model.expansion import limit_document_expansion, spend
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import (
     EXPANDED_FIELDS,
@@ -44,7 +44,7 @@ C = TypeVar("C", bound=ContainerSettings)
 Variables = Sequence[tuple[str, str]]
 
 
-def name_references(variables: Variables) -> dict[str, str]:
+def map_secret_references(variables: Variables) -> dict[str, str]:
     """Return the secret variables' values that must be hidden in specs, by reference name.
 
     If two variables have the same name, the first one gets the reference with that name.
@@ -52,15 +52,15 @@ def name_references(variables: Variables) -> dict[str, str]:
     return {reference: value for reference, _, value in list_references(variables)}
 
 
-def conceal(wanted: DesiredObjects, variables: Variables) -> DesiredObjects:
+def hide_secret_values(wanted: DesiredObjects, variables: Variables) -> DesiredObjects:
     """Return `wanted` with the values of `variables` replaced by references, plus the secrets that hold them."""
-    values = name_references(variables)
-    wanted, found = replace_values(wanted, values)
-    return bind_references(move_configs(wanted, values.values()), values | found)
+    values = map_secret_references(variables)
+    wanted, found = replace_with_references(wanted, values)
+    return mount_referenced_secrets(convert_configs_to_secrets(wanted, values.values()), values | found)
 
 
-@limit_document(EXPANSION_LIMIT_NAME)
-def replace_values(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[DesiredObjects, dict[str, str]]:
+@limit_document_expansion(EXPANSION_LIMIT_NAME)
+def replace_with_references(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[DesiredObjects, dict[str, str]]:
     """Replace each occurrence of one of `values` with a reference. Return the result and the values that were found.
 
     Text may equal a variable's value by coincidence, and must then not change when the variable does. If the files also
@@ -88,7 +88,7 @@ def replace_values(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[D
         return f"$({name})"
 
     def convert(container: Any) -> Any:
-        hidden = map_texts(container, lambda text: pattern.sub(make_reference, expand(text, public)))
+        hidden = map_expandable_strings(container, lambda text: pattern.sub(make_reference, expand(text, public)))
         if _DATA_DIRECTORY in container.env:
             directory = expand(container.env[_DATA_DIRECTORY], public)
             hidden = replace(hidden, env=hidden.env | {_DATA_DIRECTORY: directory})
@@ -97,17 +97,17 @@ def replace_values(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[D
     return map_containers(wanted, convert), found
 
 
-def move_configs(wanted: DesiredObjects, values: Collection[str]) -> DesiredObjects:
+def convert_configs_to_secrets(wanted: DesiredObjects, values: Collection[str]) -> DesiredObjects:
     """Convert each config file that contains a secret reference or one of `values` into a secret."""
 
     def is_secret(content: ComposeContent) -> bool:
         is_text = content.encoding == "text"
         return has_reference(content) or (is_text and any(value in (content.content or "") for value in values))
 
-    moved = {name: name_secret("config", name) for name, each in wanted.configs.items() if is_secret(each)}
+    moved = {name: derive_secret_name("config", name) for name, each in wanted.configs.items() if is_secret(each)}
 
     def convert(container: C) -> C:
-        mounts = [_move(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
+        mounts = [_to_secret_mount(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
         left = [mount for mount in container.configs if mount.name not in moved]
         return replace(container, secrets=[*container.secrets, *mounts], configs=left) if mounts else container
 
@@ -116,8 +116,8 @@ def move_configs(wanted: DesiredObjects, values: Collection[str]) -> DesiredObje
     return replace(map_containers(wanted, convert), secrets=secrets, configs=configs) if moved else wanted
 
 
-@limit_document(EXPANSION_LIMIT_NAME)
-def bind_references(
+@limit_document_expansion(EXPANSION_LIMIT_NAME)
+def mount_referenced_secrets(
     wanted: DesiredObjects, values: Mapping[str, str], *, existing: Collection[str] = (), frozen: Collection[str] = ()
 ) -> DesiredObjects:
     """Add a secret mount for each reference in a container, and add the secrets that hold the values.
@@ -135,7 +135,9 @@ def bind_references(
         spend(size=sum(len(values.get(name, "")) for name in referred))
         names = sorted(set(referred) - {mount.env for mount in (*container.secrets, *container.configs)})
         used.update(names)
-        return replace(container, secrets=[*container.secrets, *map(mount_variable, names)]) if names else container
+        return (
+            replace(container, secrets=[*container.secrets, *map(make_variable_mount, names)]) if names else container
+        )
 
     def fill(content: ComposeContent) -> ComposeContent:
         content = decode_text(content)
@@ -144,17 +146,17 @@ def bind_references(
     wanted = map_containers(wanted, convert)
     secrets = {name: fill(content) for name, content in wanted.secrets.items()}
     for name in sorted(used.intersection(values).difference(frozen)):
-        secrets[mount_variable(name).name] = ComposeContent(content=values[name])
+        secrets[make_variable_mount(name).name] = ComposeContent(content=values[name])
     return replace(wanted, secrets=secrets)
 
 
-def mount_variable(reference: str) -> DataMount:
+def make_variable_mount(reference: str) -> DataMount:
     """Return the mount that gives a container the value of a reference."""
-    return DataMount(name=name_secret("variable", reference), env=reference)
+    return DataMount(name=derive_secret_name("variable", reference), env=reference)
 
 
 def is_variable_mount(mount: DataMount) -> bool:
-    return mount.env is not None and mount.env.startswith(PREFIX) and mount.name == mount_variable(mount.env).name
+    return mount.env is not None and mount.env.startswith(PREFIX) and mount.name == make_variable_mount(mount.env).name
 
 
 def list_used_references(wanted: DesiredObjects) -> set[str]:
@@ -170,7 +172,7 @@ def list_references_of(container: ContainerSettings) -> list[str]:
         found.extend(REFERENCE.findall(text))
         return text
 
-    map_texts(container, collect)
+    map_expandable_strings(container, collect)
     return found
 
 
@@ -185,7 +187,7 @@ def _join_visible_texts(wanted: DesiredObjects) -> str:
     """Return the concatenated text of all fields that cannot hold references, and so stay visible."""
 
     def clear(container: C) -> C:
-        cleared: C = map_texts(container, lambda _: "")
+        cleared: C = map_expandable_strings(container, lambda _: "")
         if isinstance(cleared, AppSpec):
             # A token in a header is a real secret. It stays hidden elsewhere, and `warn_of_exposed_secrets` warns about
             # the route.
@@ -222,31 +224,32 @@ def has_reference(content: ComposeContent) -> bool:
     return content.encoding == "text" and REFERENCE.search(content.content or "") is not None
 
 
-def name_secret(kind: str, name: str) -> str:
+def derive_secret_name(kind: str, name: str) -> str:
     """Derive a valid secret name. A hash suffix distinguishes names that differ only in case or in a truncated part."""
     word = re.sub(r"[^a-z0-9]+", "-", name.removeprefix(PREFIX).lower())[:40].strip("-")
     return f"{kind}.{word}-{hashlib.sha256(name.encode()).hexdigest()[:6]}"
 
 
-def _move(mount: DataMount, secret: str) -> DataMount:
+def _to_secret_mount(mount: DataMount, secret: str) -> DataMount:
     """Convert a config file mount into a mount of `secret` at the same location."""
     return replace(mount, name=secret, target=None if mount.env else mount.path("config"))
 
 
-def map_texts(value: Any, change: Callable[[str], str]) -> Any:
+def map_expandable_strings(value: Any, change: Callable[[str], str]) -> Any:
     """Return `value` with `change` applied to each string in which nodes expand references."""
     match value:
         case str():
             return change(value)
         case list():
-            return [map_texts(item, change) for item in value]
+            return [map_expandable_strings(item, change) for item in value]
         case dict():
             return {
-                key: item if key.startswith(_OWN_LABELS) else map_texts(item, change) for key, item in value.items()
+                key: item if key.startswith(_OWN_LABELS) else map_expandable_strings(item, change)
+                for key, item in value.items()
             }
         case Struct():
             names = EXPANDED_FIELDS.intersection(value.__struct_fields__)
-            return replace(value, **{name: map_texts(getattr(value, name), change) for name in names})
+            return replace(value, **{name: map_expandable_strings(getattr(value, name), change) for name in names})
     return value
 
 

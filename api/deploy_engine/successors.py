@@ -6,19 +6,19 @@ from collections.abc import Sequence
 
 from api.deploy_engine.changes import PlannedChange
 from api.http.errors import Conflict
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.log.features import STARTABLE_SUCCESSORS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.queries.namespaces import WORKLOADS, map_namespaces
-from consensus.queries.nodes.resumption import explain_no_start
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.namespaces import WORKLOADS, make_namespace_lookup
+from consensus.queries.nodes.resumption import explain_start_blocker
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def check_successors(state: State, stack: str, planned: Sequence[PlannedChange]) -> None:
+def check_replacements_can_start(state: State, stack: str, planned: Sequence[PlannedChange]) -> None:
     """Raise `Conflict` if none of the nodes that a replacement service needs is schedulable.
 
     `planned` are the changes that are applied now.
@@ -31,11 +31,11 @@ def explain_no_successor(state: State, stack: str, planned: Sequence[PlannedChan
     if state.feature_level < STARTABLE_SUCCESSORS or all(node.schedulable for node in state.nodes.values()):
         return None
     apps = [each for each in planned if each.kind == "app"]
-    deleted = (find_row(state, "apps", stack, each.name) for each in apps if each.verb == "delete")
+    deleted = (find_row_by_name(state, "apps", stack, each.name) for each in apps if each.verb == "delete")
     for old in (app for app in deleted if any(map(state.serves, state.list_app_tasks(app.name)))):
         for new in apps:
-            key = find_or_make_key(map_namespaces(state, *WORKLOADS), stack, new.name)
-            reasons = [explain_no_start(state, key, node_id) for node_id in _list_possible_nodes(state, old, new)]
+            key = find_or_make_key(make_namespace_lookup(state, *WORKLOADS), stack, new.name)
+            reasons = [explain_start_blocker(state, key, node_id) for node_id in _list_possible_nodes(state, old, new)]
             if reasons and all(reasons):
                 return f"{short(old.name)} would stop, and {new.name} could not start: {reasons[0]}"
     return None
@@ -47,7 +47,7 @@ def _list_possible_nodes(state: State, old: App, new: PlannedChange) -> list[str
         return []
     mounted = {mount.name for mount in new.spec.all_volumes}
     if isinstance(new.before, AppSpec):
-        mounted -= {mount.name for mount in as_written(state, new.before).all_volumes}
+        mounted -= {mount.name for mount in to_user_facing_spec(state, new.before).all_volumes}
     volumes = (state.volumes.get(mount.name) for mount in old.spec.all_volumes if short(mount.name) in mounted)
     homes = {volume.node_id for volume in volumes if volume is not None and volume.is_bound and volume.node_id}
     return sorted(homes or (state.nodes if new.verb == "create" else ()))

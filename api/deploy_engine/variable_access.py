@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.substitutions import Variables, name_references
+from api.deploy_engine.substitutions import Variables, map_secret_references
 from api.dispatch.call import Call
 from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.authorization.access import VIEW_ENV
@@ -18,7 +18,7 @@ def select_secret_values(call: Call, namespace: str, document: object, variables
     The caller must have permission to pass them to containers, and the request is restricted to the permissions of
     their authors.
     """
-    known = name_references(variables)
+    known = map_secret_references(variables)
     names = list_variables(msgspec.json.encode(document).decode()) if known else []
     values = {name: known[PREFIX + name] for name in names if PREFIX + name in known}
     if values:

@@ -14,7 +14,7 @@ from consensus.queries.apps.unresolved_references import OpenSecret
 from consensus.store.state import State
 
 
-def find_named_secrets(state: State, namespace: str, settings: StackSettings) -> list[Secret]:
+def find_referenced_secrets(state: State, namespace: str, settings: StackSettings) -> list[Secret]:
     """Return the existing secrets that the variables refer to."""
     names = [*(each.secret for each in settings.variables.values()), settings.variables_secret]
     return [row for name in dict.fromkeys(names) if name and (row := find_secret(state, namespace, name))]

@@ -13,15 +13,15 @@ from api.deploy_engine.notes import Note
 from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S, PolicyRequest, VolumePolicy
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.replica_volumes import OWNER
 from consensus.queries.volumes.volume_groups import (
     count_copies,
     count_pool_hosts,
-    find_companions,
+    find_comounted_volumes,
     find_policy,
     is_in_pool,
-    list_with_data,
+    list_volumes_with_data_on,
     make_database_policy,
     make_default_policy,
 )
@@ -30,7 +30,7 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def read_request(value: Any, place: str, notes: list[Note]) -> PolicyRequest | None:
+def parse_volume_policy(value: Any, place: str, notes: list[Note]) -> PolicyRequest | None:
     """Parse the volume policy `value` found at `place` in a file. If invalid, add to `notes` and return None."""
     request = convert_or_note(value, PolicyRequest, place, notes)
     problems = [] if request is None else list(request.problems())
@@ -40,13 +40,13 @@ def read_request(value: Any, place: str, notes: list[Note]) -> PolicyRequest | N
 
 def list_policy_changes(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[tuple[Volume, PolicyRequest]]:
     """Yield the existing volumes whose policy differs from what the file asks for."""
-    for volume, request in _list_existing(state, namespace, wanted):
+    for volume, request in _list_existing_volumes(state, namespace, wanted):
         present = find_policy(state, volume.name)
-        if _has_policy(volume) and request.apply_to(present) != present:
+        if _supports_policy(volume) and request.apply_to(present) != present:
             yield volume, request
 
 
-def describe_policy(policy: VolumePolicy) -> PolicyRequest:
+def to_policy_request(policy: VolumePolicy) -> PolicyRequest:
     """Convert a stored policy into the form that files use."""
     return PolicyRequest(
         copies=policy.copies,
@@ -60,13 +60,13 @@ def describe_policy(policy: VolumePolicy) -> PolicyRequest:
 def describe_policy_effects(state: State, namespace: str, wanted: DesiredObjects, *, dry_run: bool) -> Iterator[Note]:
     """Yield notes on the volume replicas that a deploy deletes, or keeps although the file omits them."""
     of_databases = _map_database_volumes(state, namespace, wanted)
-    yield from _describe_protection(state, namespace, wanted, of_databases)
-    for volume, request in _list_existing(state, namespace, wanted):
+    yield from _describe_database_replication(state, namespace, wanted, of_databases)
+    for volume, request in _list_existing_volumes(state, namespace, wanted):
         place, before = f"volume {short(volume.name)}", find_policy(state, volume.name)
         after = request.apply_to(before)
         has_own_replica = volume.name in of_databases or (before.auto_copies and request.pooled)
         implied = max(make_default_policy(state, volume.name).copies, 2 if has_own_replica else 1)
-        if not _has_policy(volume):
+        if not _supports_policy(volume):
             if after.needs_pool and volume.type != "folder":
                 yield Note(place, "gets no replicas and no pool: it already exists, and is a snapshot or not local")
         elif problem := next(after.problems(), None):
@@ -78,14 +78,14 @@ def describe_policy_effects(state: State, namespace: str, wanted: DesiredObjects
             )
         elif after.copies < before.copies:
             yield Note(place, f"goes from {before.copies} copies to {after.copies}, as the file says")
-        elif dry_run and after.needs_pool and not before.needs_pool and _is_outside(state, volume):
+        elif dry_run and after.needs_pool and not before.needs_pool and _has_data_outside_pool(state, volume):
             # The update itself warns of that.
             yield Note(place, f"its data moves into the storage pool{_describe_restart(state, volume)}")
 
 
 def _map_database_volumes(state: State, namespace: str, wanted: DesiredObjects) -> dict[str, str]:
     """Return the database that writes to each volume, by the volume's key."""
-    homes = map_namespaces(state, "volumes")
+    homes = make_namespace_lookup(state, "volumes")
     return {
         find_or_make_key(homes, namespace, mount.name): app
         for app, spec in wanted.apps.items()
@@ -95,18 +95,18 @@ def _map_database_volumes(state: State, namespace: str, wanted: DesiredObjects) 
     }
 
 
-def _describe_protection(
+def _describe_database_replication(
     state: State, namespace: str, wanted: DesiredObjects, of_databases: Mapping[str, str]
 ) -> Iterator[Note]:
     """Yield notes on the automatic replication of database volumes, or on why there is none.
 
-    The cluster sets it up in `consensus.apply.database.protect_volumes`.
+    The cluster sets it up in `consensus.apply.database.set_default_volume_policies`.
     """
     hosts = count_pool_hosts(state, namespace) if of_databases else 0
     for key, app in of_databases.items():
         place, existing = f"volume {short(key)}", state.volumes.get(key)
         volume, request = existing or wanted.volumes.get(short(key)), wanted.volume_policies.get(short(key))
-        if volume is not None and not _has_policy(volume):
+        if volume is not None and not _supports_policy(volume):
             continue
         if not hosts:
             yield Note(
@@ -134,29 +134,31 @@ def _describe_protection(
             message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
             if copies == 1:
                 message += f"; a replica is added automatically once there are {MIN_NODES_TO_FENCE} nodes with a pool"
-            if existing is not None and not before.needs_pool and _is_outside(state, existing):
+            if existing is not None and not before.needs_pool and _has_data_outside_pool(state, existing):
                 message += f"; its data moves into the pool{_describe_restart(state, existing)}"
             yield Note(place, message)
 
 
 def _describe_restart(state: State, volume: Volume) -> str:
-    users = (task for name in find_companions(state, volume.name) for task in state.list_volume_users(name))
+    users = (task for name in find_comounted_volumes(state, volume.name) for task in state.list_volume_users(name))
     return ", which restarts its apps once" if any(users) else " before its apps start"
 
 
-def _has_policy(volume: Volume) -> bool:
+def _supports_policy(volume: Volume) -> bool:
     return volume.type == "local" and not volume.snapshot
 
 
-def _is_outside(state: State, volume: Volume) -> bool:
+def _has_data_outside_pool(state: State, volume: Volume) -> bool:
     """Return whether the volume has data outside the storage pool."""
-    has_data = volume.node_id is not None and bool(list_with_data(state, [volume.name], volume.node_id))
+    has_data = volume.node_id is not None and bool(list_volumes_with_data_on(state, [volume.name], volume.node_id))
     return has_data and not is_in_pool(state, volume.name)
 
 
-def _list_existing(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[tuple[Volume, PolicyRequest]]:
+def _list_existing_volumes(
+    state: State, namespace: str, wanted: DesiredObjects
+) -> Iterator[tuple[Volume, PolicyRequest]]:
     """Yield the file's existing volumes, including per-replica volumes, each with its requested policy."""
-    homes = map_namespaces(state, "volumes")
+    homes = make_namespace_lookup(state, "volumes")
     for name in wanted.volumes:
         if (volume := state.volumes.get(find_or_make_key(homes, namespace, name))) is not None:
             yield volume, wanted.volume_policies.get(name, PolicyRequest())

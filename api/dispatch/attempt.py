@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.origin import OnceRecord
-from consensus.replica.pending_responses import Transition
+from consensus.replica.pending_responses import StateTransition
 from consensus.store.state import State
 
 
-class Attempt(Struct):
+class IdempotentAttempt(Struct):
     """The state shared by the calls of one handler run.
 
     Attributes:
@@ -23,7 +23,7 @@ class Attempt(Struct):
 
     context: bytes
     committed: OnceRecord | None = None
-    transition: Transition | None = None
+    transition: StateTransition | None = None
     is_past_commit: bool = False
     is_final: bool = True
 

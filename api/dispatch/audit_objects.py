@@ -18,17 +18,18 @@ _MAX_NAME_LENGTH = 200
 _NAMING_FIELDS = ("name", "username", "id", "key", "app", "job", "volume", "stack", "image", "address", "domain")
 
 
-def name_objects(command: AnyCommand) -> tuple[str, ...]:
+def list_audit_objects(command: AnyCommand) -> tuple[str, ...]:
     """Return an action and an object for each subcommand of `command`, such as ``create job shop/report``."""
     parts = command.commands if isinstance(command, Batch) else [command]
     names = [
-        f"{_describe_type(type(part))} {_find_name(part)}".strip()[:_MAX_NAME_LENGTH] for part in parts[:_MAX_OBJECTS]
+        f"{_class_name_to_words(type(part))} {_find_name(part)}".strip()[:_MAX_NAME_LENGTH]
+        for part in parts[:_MAX_OBJECTS]
     ]
     return (*names, f"and {len(parts) - _MAX_OBJECTS} more") if len(parts) > _MAX_OBJECTS else tuple(names)
 
 
 @cache
-def _describe_type(kind: type) -> str:
+def _class_name_to_words(kind: type) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", kind.__name__).lower()
 
 

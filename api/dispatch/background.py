@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from api.http.errors import Unavailable
-from consensus.model.expansion import limit_request
+from consensus.model.expansion import limit_request_expansion
 
 
-class Background:
+class BackgroundTasks:
     """Runs background work for as long as `run` is running.
 
     The work is cancelled when the node stops. Its unexpected errors are passed to `contain`.
@@ -40,7 +40,7 @@ class Background:
     async def _run_reporting_errors(self, unit: str, work: Callable[[], Awaitable[None]]) -> None:
         try:
             # Give the work its own resource limit, because the rest of the request's limit could run out halfway.
-            with limit_request():
+            with limit_request_expansion():
                 await work()
         except Exception as error:
             self._contain(unit, error)

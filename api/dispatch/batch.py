@@ -23,11 +23,11 @@ from msgspec.structs import replace
 from api.dispatch.call import Call, Propose
 from api.dispatch.dispatcher import (
     authorise_call,
-    format_target,
-    make_keyed_write,
-    read_query,
+    check_query_parameters,
+    format_audit_target,
+    make_idempotent_write,
+    pop_namespace_parameter,
     run_handler,
-    take_namespace,
 )
 from api.dispatch.idempotency import is_keyed
 from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
@@ -103,7 +103,7 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
         try:
             if size > MAX_RESPONSE_BYTES:
                 raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_RESPONSE_BYTES >> 20} MiB")
-            results.append(await _run_one(*_prepare(batch, operation, number)))
+            results.append(await _run_operation(*_prepare(batch, operation, number)))
             size += len(encode(results[-1]))
         except Exception as error:
             results.append(make_failure(translate(error)))
@@ -113,14 +113,14 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
     return results
 
 
-async def _run_one(call: Call, names: NameResolver | None) -> Result:
+async def _run_operation(call: Call, names: NameResolver | None) -> Result:
     if names is None:
-        return await _finish(call)
+        return await _run_handler_to_result(call)
     if not is_keyed(call.route, call.headers, call.state):
         authorise_call(call, names, call.path)
-        return await _finish(call)
+        return await _run_handler_to_result(call)
     # Each operation has its own idempotency key, so that retrying an interrupted batch resumes it.
-    response = await make_keyed_write(call, names, partial(run_handler, call)).respond()
+    response = await make_idempotent_write(call, names, partial(run_handler, call)).respond()
     return Result(success=True, status=response.status, data=msgspec.json.decode(response.body)["data"])
 
 
@@ -145,8 +145,8 @@ async def run_atomically(
     """
     titles = titles or [f"operation {number}" for number in range(len(operations))]
     async with trio.open_nursery() as nursery:
-        with nullcontext() if batch.decision is None else batch.decision.preparing_batch(batch.state):
-            prepared = await _prepare_all(batch, operations, titles, first, nursery)
+        with nullcontext() if batch.decision is None else batch.decision.use_batch_base(batch.state):
+            prepared = await _prepare_operations(batch, operations, titles, first, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
         parts = _list_scoped_commands(first, prepared)
         if last:
@@ -178,7 +178,7 @@ async def dry_run_atomically(
     checks run.
     """
     async with trio.open_nursery() as nursery:
-        prepared = await _prepare_all(batch, operations, titles, first, nursery)
+        prepared = await _prepare_operations(batch, operations, titles, first, nursery)
         nursery.cancel_scope.cancel()
     if applied and (refusal := await batch.predict_refusal(_list_scoped_commands(first, prepared))):
         raise _explain_refusal(refusal, titles, first, prepared)
@@ -199,7 +199,7 @@ def _explain_refusal(
     return error if number < 0 else _make_batch_error(error, by_command[number])
 
 
-async def _prepare_all(
+async def _prepare_operations(
     batch: Call,
     operations: Sequence[Operation],
     titles: Sequence[str],
@@ -260,7 +260,7 @@ class _PreparedOperation:
 
     @property
     def reach(self) -> Reach | None:
-        return self.call.origin_reach
+        return self.call.stored_permission_scope
 
     @property
     def result(self) -> Result:
@@ -270,7 +270,7 @@ class _PreparedOperation:
 
     async def run(self) -> None:
         try:
-            self._result = await _finish(self.call)
+            self._result = await _run_handler_to_result(self.call)
         except Exception as error:
             self._error = translate(error)
         finally:
@@ -321,8 +321,8 @@ def _prepare(
     if not route.batchable or route.media_type != JSON:
         raise InvalidRequest(f"{route.name} cannot be part of a batch")
     query = Query(parse_qsl(parts.query, keep_blank_values=True))
-    namespace = take_namespace(route, query)
-    target = format_target(parts.path, namespace)
+    namespace = pop_namespace_parameter(route, query)
+    target = format_audit_target(parts.path, namespace)
     variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
     names = None
     if route.access is not Access.PUBLIC:
@@ -342,7 +342,7 @@ def _prepare(
         path=variables,
         target=target,
         address=batch.address,
-        query=read_query(route, query),
+        query=check_query_parameters(route, query),
         headers=headers,
         identity=batch.identity,
         names=names,
@@ -359,7 +359,7 @@ def _prepare(
     return call, names
 
 
-async def _finish(call: Call) -> Result:
+async def _run_handler_to_result(call: Call) -> Result:
     answer = await run_handler(call)
     if not isinstance(answer, Response):
         raise InvalidRequest(f"{call.route.name} returns a stream, which cannot be part of a batch")

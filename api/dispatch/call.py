@@ -14,23 +14,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission import image_checks, numbers
-from api.admission.data_holds import admit_holds
-from api.admission.data_placement import admit_placement
+from api.admission.data_holds import reject_held_app_replacement
+from api.admission.data_placement import check_volume_placement
 from api.admission.host_access.admission import admit
-from api.admission.host_access.privileged_containers import Author
-from api.admission.pipeline_runs import admit_commit, admit_from_run, admit_variables
+from api.admission.host_access.privileged_containers import RequestAuthor
+from api.admission.pipeline_runs import admit_commit, authorise_stack_variables, check_run_policy_namespace
 from api.admission.secret_references import admit_references
 from api.auth.authenticator import Authenticator
 from api.auth.identity import Identity, InputLimit
-from api.auth.journal import Journal
+from api.auth.journal import AuditJournal
 from api.auth.rate_limits import RateLimits
 from api.catch_up import CatchUp
 from api.deps import Deps
-from api.dispatch.attempt import Attempt
-from api.dispatch.audit_objects import name_objects
-from api.dispatch.background import Background
-from api.dispatch.decision import Decision
-from api.dispatch.own_term import OwnTerm
+from api.dispatch.attempt import IdempotentAttempt
+from api.dispatch.audit_objects import list_audit_objects
+from api.dispatch.background import BackgroundTasks
+from api.dispatch.decision import OptimisticWrite
+from api.dispatch.own_term import LeaderTermGuard
 from api.dispatch.response_store import ResponseStore
 from api.events.frames import FrameCache
 from api.http import body as bodies
@@ -38,36 +38,36 @@ from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest, NotFound, ResponseLost, UnsupportedMediaType, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
-from api.http.responses import Raw, Response
+from api.http.responses import RawResponse, Response
 from api.resources import etags
 from api.resources import listing as lists
 from api.resources.memo import Memo
 from api.resources.names import FilterNameResolver, NameResolver
-from api.resources.node_names import resolve_in_body, resolve_in_query
+from api.resources.node_names import resolve_nodes_in_body, resolve_nodes_in_query
 from api.resources.ordered_keys import OrderedKeys
 from api.resources.resource_type import ReadContext
 from api.resources.route import Route, RouteTable
 from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
 from consensus.apply.draft import Draft
-from consensus.apply.origin import apply_entry, check_guard
+from consensus.apply.origin import apply_entry, check_if_match
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId, Entry
 from consensus.log.features import OWNERS, TRACES
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.namespace import Reach as OriginReach
-from consensus.model.origin import Guard, Once, Origin, scope_key
+from consensus.model.origin import Guard, Once, Origin, scope_idempotency_key
 from consensus.model.ownership import AuthorRights
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.steps import run_steps
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-class _Named(Protocol):
+class _NamespacedObject(Protocol):
     @property
     def name(self) -> str: ...
     @property
@@ -80,7 +80,7 @@ class _BodyNamespace(Struct, frozen=True):
     namespace: str | None = None
 
 
-N = TypeVar("N", bound=_Named)
+N = TypeVar("N", bound=_NamespacedObject)
 S = TypeVar("S")
 T = TypeVar("T")
 SLICE_S = 0.002
@@ -105,15 +105,15 @@ class Services(Struct, frozen=True):
     table: RouteTable[Call]
     authenticator: Authenticator
     closing: ShutdownSignal
-    journal: Journal
+    journal: AuditJournal
     responses: ResponseStore
     catch_up: CatchUp
-    background: Background
+    background: BackgroundTasks
     limits: RateLimits
     frames: FrameCache
     items: Memo[Task, ContainerItem]
     health: HealthCounts
-    answers: Memo[State, Raw]
+    answers: Memo[State, RawResponse]
     orders: dict[str, OrderedKeys] = {}
     shared: dict[object, Any] = {}
 
@@ -143,9 +143,9 @@ class Call:
         span: identifies the request's trace span, or "" if the request is not traced.
         warnings: warnings from admission checks. They are added to the response, and shared by the operations of a
             batch.
-        attempt: set while the request runs as an idempotent `KeyedWrite`.
-        decision: the rows that the handler's command depends on; set while `handling.decide` runs a handler that
-            commits at most once.
+        attempt: set while the request runs as an idempotent `IdempotentWrite`.
+        decision: the rows that the handler's command depends on; set while `handling.run_with_conflict_retry` runs a
+            handler that commits at most once.
         own_term: set if the leader started the request before confirming that its state is current.
         depth: the number of batches in which this operation is nested.
         is_recovery: whether the request only restores, after a failure, something that the cluster ran before. Its
@@ -185,7 +185,7 @@ class Call:
         self.path = path
         self.target = target
         self.address = address
-        self.query = query if identity is None else resolve_in_query(self.deps.replica.state, identity, query)
+        self.query = query if identity is None else resolve_nodes_in_query(self.deps.replica.state, identity, query)
         self.headers = headers
         self.reach = reach
         self.still_allowed = still_allowed
@@ -200,9 +200,9 @@ class Call:
         self.image_warnings: list[str] = []
         self.span = ""
         self.depth = 0
-        self.attempt: Attempt | None = None
-        self.decision: Decision | None = None
-        self.own_term: OwnTerm | None = None
+        self.attempt: IdempotentAttempt | None = None
+        self.decision: OptimisticWrite | None = None
+        self.own_term: LeaderTermGuard | None = None
         self._fingerprint = ""
         self.is_recovery = False
         self.usable_secrets: frozenset[tuple[str, str]] = frozenset()
@@ -268,16 +268,16 @@ class Call:
         self.warnings += (
             f"{name}: {each}" if self.depth and name else each for each in numbers.list_body_warnings(body)
         )
-        return body if self._identity is None else resolve_in_body(self.state, self._identity, body)
+        return body if self._identity is None else resolve_nodes_in_body(self.state, self._identity, body)
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
-        """Raise `InvalidRequest` if the body has `problems`, like `refuse_problems`. Large bodies use a thread."""
+        """Raise `InvalidRequest` if the body has `problems`, like `raise_for_problems`. Large bodies use a thread."""
         if self._has_large_body:
-            await trio.to_thread.run_sync(refuse_problems, problems)
+            await trio.to_thread.run_sync(raise_for_problems, problems)
         else:
-            refuse_problems(problems)
+            raise_for_problems(problems)
 
-    async def place_new_row(self, body: N) -> N:
+    async def resolve_new_namespace(self, body: N) -> N:
         """Return `body`, the spec of a new object, with its `namespace` set and any prefix removed from its `name`.
 
         The namespace comes from the name (``shop/web``), the body or the query, in that order. If none gives one, it is
@@ -299,7 +299,7 @@ class Call:
         allowed = self.reach.namespaces
         return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
 
-    async def place_replacement(self, body: N, variable: str, before: N | None) -> N:
+    async def resolve_replacement_key(self, body: N, variable: str, before: N | None) -> N:
         """Return `body`, the replacement for the object `before`, with its key and namespace set.
 
         The path's `variable` names the object. If neither the name nor the body gives a namespace, the object keeps its
@@ -340,11 +340,13 @@ class Call:
             raise translate_refusal(outcome)
         return outcome
 
-    async def propose_together(self, *commands: AnyCommand) -> None:
+    async def propose_atomically(self, *commands: AnyCommand) -> None:
         """Propose commands that are applied atomically. Raises the same errors as `propose`."""
         for command in commands:
-            self._admit(command)
-        outcome = await self.submit_batch([(self.origin_reach, command) for command in commands], target=self.target)
+            self._run_admission_checks(command)
+        outcome = await self.submit_batch(
+            [(self.stored_permission_scope, command) for command in commands], target=self.target
+        )
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
 
@@ -370,9 +372,9 @@ class Call:
 
     def depend_on_name(self, table: str, namespace: str, name: str) -> None:
         """Like `depend_on`, but identify the row by namespace and name, since it may have no key yet."""
-        self.depend_on(table, find_or_make_key(map_namespaces(self.state, table), namespace, name))
+        self.depend_on(table, find_or_make_key(make_namespace_lookup(self.state, table), namespace, name))
 
-    def add_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
+    def copy_with_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
         """Return a copy of this request whose command is rejected unless `guard` holds.
 
         `is_first` says whether this is the request's first command, which is the only one that the Idempotency-Key
@@ -384,7 +386,7 @@ class Call:
             call.headers = {name: text for name, text in self.headers.items() if name != "idempotency-key"}
         return call
 
-    def follow_up(self) -> Call:
+    def copy_for_next_command(self) -> Call:
         """Return a copy of this request for an additional command, without the Idempotency-Key and If-Match headers."""
         call = copy.copy(self)
         call.headers = {
@@ -394,14 +396,14 @@ class Call:
 
     async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
         """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
-        self._admit(command)
-        return await self._commit(command, about=about, target=self.target, reach=(self.origin_reach,))
+        self._run_admission_checks(command)
+        return await self._commit(command, about=about, target=self.target, reach=(self.stored_permission_scope,))
 
     async def perform_dry_run(self, *commands: AnyCommand) -> None:
         """Dry-run `commands`: raise the `ApiError` that proposing them would raise, but change nothing."""
         for command in commands:
-            self._admit(command)
-        if refusal := await self.predict_refusal([(self.origin_reach, command) for command in commands]):
+            self._run_admission_checks(command)
+        if refusal := await self.predict_refusal([(self.stored_permission_scope, command) for command in commands]):
             raise translate_refusal(refusal)
 
     async def predict_refusal(self, parts: Sequence[tuple[OriginReach | None, AnyCommand]]) -> Refusal | None:
@@ -410,7 +412,7 @@ class Call:
         The commands must have passed admission. Each is paired with the namespaces that it may affect.
         """
         command, reach = Batch(commands=[command for _, command in parts]), tuple(reach for reach, _ in parts)
-        self.image_warnings += await image_checks.check(self.deps, self.state, reach, command)
+        self.image_warnings += await image_checks.check_image_policies(self.deps, self.state, reach, command)
         origin = Origin(
             user_id=self.identity.user_id,
             address=self.address,
@@ -423,15 +425,15 @@ class Call:
         _, outcome = await trio.to_thread.run_sync(run_steps, steps)
         return outcome if isinstance(outcome, Refusal) else None
 
-    def _admit(self, command: AnyCommand) -> None:
+    def _run_admission_checks(self, command: AnyCommand) -> None:
         admit(self.state, self.author, command)
-        admit_placement(self.state, command)
+        check_volume_placement(self.state, command)
         self.warnings += numbers.list_setting_warnings(command)
-        admit_from_run(self.state, self.identity, command)
+        check_run_policy_namespace(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
-        admit_variables(self.state, self.author, command, self.now_s)
+        authorise_stack_variables(self.state, self.author, command, self.now_s)
         if not self.has_dump:
-            admit_holds(self.state, self.reach, command, self.now_s)
+            reject_held_app_replacement(self.state, self.reach, command, self.now_s)
         if not self.is_recovery:
             self.warnings += admit_references(self.state, self.reach, command, self.deps.secret_values.open)
 
@@ -453,23 +455,25 @@ class Call:
             address=self.address,
             action=self.route.name,
             target=target[:MAX_TARGET_LENGTH],
-            once=await self._make_once(),
+            once=await self._make_idempotency_record(),
             guard=self._make_guard(about),
             reach=reach if any(reach) else (),
             trace=self.span if self.state.feature_level >= TRACES else "",
-            objects=name_objects(command) if self.state.feature_level >= OWNERS else (),
+            objects=list_audit_objects(command) if self.state.feature_level >= OWNERS else (),
         )
         # The operations of an atomic batch are proposed together, and then wait together, too.
         may_wait = self._propose is None
-        self.image_warnings += await image_checks.check(self.deps, self.state, reach, command, may_wait=may_wait)
+        self.image_warnings += await image_checks.check_image_policies(
+            self.deps, self.state, reach, command, may_wait=may_wait
+        )
         with self.deps.tracer.span("commit", self.span):
             outcome = await (self._propose or self._propose_now)(command, self.identity.bind(origin, self.state))
         self._state_before = None
         return outcome
 
     @property
-    def author(self) -> Author:
-        return Author(self.identity, self.reach, self.writes_record)
+    def author(self) -> RequestAuthor:
+        return RequestAuthor(self.identity, self.reach, self.writes_record)
 
     def limit(self, limit: InputLimit) -> None:
         """Restrict the permissions of all further operations of this request."""
@@ -477,7 +481,7 @@ class Call:
             self._identity = replace(self.identity, input_limits=(*self.identity.input_limits, limit))
 
     @property
-    def origin_reach(self) -> OriginReach | None:
+    def stored_permission_scope(self) -> OriginReach | None:
         """The permitted namespaces (`reach`) in the form stored in a log entry, or None if they are unlimited."""
         namespaces = self.reach.namespaces
         return None if namespaces is None else OriginReach(self.route.permission, tuple(sorted(namespaces)))
@@ -496,7 +500,7 @@ class Call:
         else:
             committed = await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)
         if self.decision is not None:
-            self.decision.conclude(committed)
+            self.decision.record_commit_result(committed)
         return committed.outcome
 
     @property
@@ -511,9 +515,9 @@ class Call:
     def is_repeated(self) -> bool:
         """Whether the cluster has already accepted a request from this user with this Idempotency-Key."""
         key = self.idempotency_key
-        return key is not None and scope_key(self.identity.user_id, key) in self.state.once
+        return key is not None and scope_idempotency_key(self.identity.user_id, key) in self.state.once
 
-    async def _make_once(self) -> Once | None:
+    async def _make_idempotency_record(self) -> Once | None:
         key = self.idempotency_key
         if key is None:
             return None
@@ -546,7 +550,7 @@ class Call:
         return self._propose is not None
 
     @property
-    def is_rebuilt(self) -> bool:
+    def is_rebuilding_response(self) -> bool:
         """Whether the request's command is already committed, and only its lost response is being rebuilt."""
         return self.attempt is not None and self.attempt.committed is not None
 
@@ -558,9 +562,9 @@ class Call:
         """
         if self._propose is not None:
             raise InvalidRequest(f"{what} cannot be part of an atomic batch")
-        if self.is_rebuilt:
+        if self.is_rebuilding_response:
             return False
-        if refusal := check_guard(self.state, self._make_guard(None)):
+        if refusal := check_if_match(self.state, self._make_guard(None)):
             raise translate_refusal(refusal)
         return True
 
@@ -591,7 +595,7 @@ class Call:
             message=message,
         )
 
-    def _is_within_reach(self, item: Any) -> bool:
+    def _is_in_permitted_namespace(self, item: Any) -> bool:
         return self.reach.holds(item.namespace)
 
     @property
@@ -617,7 +621,7 @@ class Call:
         """
         request = self.read_list_request()
         if self.route.place is None and not self.reach.everywhere:
-            request = replace(request, filters=(self._is_within_reach, *request.filters))
+            request = replace(request, filters=(self._is_in_permitted_namespace, *request.filters))
         return await self.make_page(sources, show, request)
 
     async def make_page(
@@ -645,7 +649,7 @@ class Call:
         return Response(lists.make_page(page, len(items), request, listing))
 
 
-def refuse_problems(problems: Iterable[tuple[str, str]]) -> None:
+def raise_for_problems(problems: Iterable[tuple[str, str]]) -> None:
     """Raise `InvalidRequest` if there are any `problems`.
 
     Each is a field's path and a description of what is expected.

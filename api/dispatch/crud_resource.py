@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
@@ -56,7 +56,7 @@ class CrudResource(ResourceType, frozen=True, kw_only=True):
         return f"{self.single.rpartition('_')[2]}_{self.key}"
 
     @property
-    def path_of_one(self) -> str:
+    def item_path(self) -> str:
         return f"{self.path}/{{{self.variable}}}"
 
     @property
@@ -129,7 +129,7 @@ def make_crud_routes(
 
     async def create(call: Call) -> Response:
         row: Any = await call.decode_body(noun.row)
-        _refuse_problems(row)
+        _validate_row(row)
         if check is not None:
             await check(call, row)
         await call.propose(creation(row))
@@ -140,7 +140,7 @@ def make_crud_routes(
         fields = msgspec.structs.asdict(body)
         if fields[key] not in ("", name):
             raise InvalidRequest(f"{key}: expected {name!r}, as in the path, or none; got {fields[key]!r}")
-        _refuse_problems(body)
+        _validate_row(body)
         row = noun.row(**{**fields, key: name})
         if check is not None:
             await check(call, row)
@@ -166,19 +166,19 @@ def make_crud_routes(
         return Route(method=method, access=changes, permission=f"{resource}:{verb}", handler=handler, **more)
 
     subject, getter = Subject(noun.table, variable), f"get_{variable.removesuffix(f'_{key}')}"
-    one: dict[str, Any] = {"path": noun.path_of_one, "subject": subject}
+    one: dict[str, Any] = {"path": noun.item_path, "subject": subject}
     return (
         make_list_route(noun, noun.path, f"{noun.plural}.list_{noun.listing.key}", f"List the {noun.many}."),
         route(
             "POST", "create", create, f"Create {noun.one}.", path=noun.path, body=noun.row, answer=Message, status=201
         ),
-        make_detail_route(noun, noun.path_of_one, subject, f"{noun.plural}.{getter}", f"Get {noun.one}."),
+        make_detail_route(noun, noun.item_path, subject, f"{noun.plural}.{getter}", f"Get {noun.one}."),
         route("PUT", "update", update, f"Replace {noun.one}.", body=noun.replacement, answer=Message, **one),
         route("DELETE", "delete", delete, f"Delete {noun.one}.", answer=Message, **one),
     )
 
 
-def _refuse_problems(row: Struct) -> None:
+def _validate_row(row: Struct) -> None:
     """Raise `InvalidRequest` if the row's `problems` method reports invalid values."""
     if (problems := getattr(row, "problems", None)) is not None:
-        refuse_problems(problems())
+        raise_for_problems(problems())

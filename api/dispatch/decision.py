@@ -2,8 +2,8 @@
 
 Other writes can commit between a handler's read and its commit. Most commands are unaffected, because the state machine
 evaluates them when it applies them. A handler that derives its command from a row declares that row as a premise
-(`Call.depend_on`). If a premise has changed, the command has no effect, and `handling.decide` runs the handler again.
-The response describes the state right after the commit.
+(`Call.depend_on`). If a premise has changed, the command has no effect, and `handling.run_with_conflict_retry` runs the
+handler again. The response describes the state right after the commit.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.http.errors import Overtaken
-from consensus.apply.origin import OVERTAKEN, make_premise, premises_hold
+from consensus.apply.origin import OVERTAKEN, make_row_precondition, preconditions_hold
 from consensus.log.features import PREMISES
 from consensus.model.origin import Guard, Origin
 from consensus.outcomes import Refusal
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from consensus.store.state import State
 
 
-class Decision(Struct):
+class OptimisticWrite(Struct):
     """The premises and result of one run of a handler that commits at most once.
 
     The operations of an atomic batch share one instance.
@@ -39,7 +39,7 @@ class Decision(Struct):
     after: State | None = None
 
     @contextmanager
-    def preparing_batch(self, base: State) -> Iterator[None]:
+    def use_batch_base(self, base: State) -> Iterator[None]:
         self.batch_base = base
         try:
             yield
@@ -49,7 +49,7 @@ class Decision(Struct):
     def add_premise(self, state: State, table: str, key: str) -> None:
         """Record the row's version in `state` as a premise, unless the handler has read it before."""
         if (table, key) not in self.premises:
-            self.premises[table, key] = make_premise(state, table, key)
+            self.premises[table, key] = make_row_precondition(state, table, key)
 
     def bind(self, origin: Origin, feature_level: int) -> Origin:
         """Return `origin` with the premises attached.
@@ -63,12 +63,12 @@ class Decision(Struct):
         first = next((each for each in self.premises.values() if each.digest), None)
         return replace(origin, guard=origin.guard or first)
 
-    def conclude(self, committed: Committed) -> None:
+    def record_commit_result(self, committed: CommittedCommand) -> None:
         """Record the result of the proposal. Raises `Overtaken` if it was rejected and a premise had changed."""
         premises = self.premises.values()
         if not isinstance(committed.outcome, Refusal):
             self.after, self.premises = committed.state, {}
         elif committed.outcome == OVERTAKEN or (
-            committed.state is not None and not premises_hold(committed.state, premises)
+            committed.state is not None and not preconditions_hold(committed.state, premises)
         ):
             raise Overtaken(OVERTAKEN.message)

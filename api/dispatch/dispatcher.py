@@ -12,25 +12,25 @@ import trio
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from api.admission.pipeline_runs import authorise_request
+from api.admission.pipeline_runs import authorise_run_request
 from api.auth.authenticator import parse_bearer
 from api.auth.identity import Identity
-from api.auth.rate_limits import EXEMPT_USER_AGENT, Use, enforce, make_limit_headers, pick_tighter
+from api.auth.rate_limits import EXEMPT_USER_AGENT, Use, make_limit_headers, pick_tighter_budget, raise_if_rate_limited
 from api.auth.revocable import RevocableBody, RevocableChunks
 from api.dispatch.call import Call, Services
-from api.dispatch.handling import decide
-from api.dispatch.idempotency import REPLAYED, KeyedWrite, is_keyed
-from api.dispatch.leaderless import LEADERLESS_ROUTES, is_exempt
-from api.dispatch.own_term import OwnTerm
+from api.dispatch.handling import run_with_conflict_retry
+from api.dispatch.idempotency import REPLAYED, IdempotentWrite, is_keyed
+from api.dispatch.leaderless import LEADERLESS_ROUTES, works_without_leader
+from api.dispatch.own_term import LeaderTermGuard
 from api.http import compression, versions
 from api.http.byte_body import ByteBody
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.longpoll import LongPoll
 from api.http.parameter import NAMESPACE
-from api.http.query import COMMON, Query
+from api.http.query import COMMON_GET_PARAMETERS, Query
 from api.http.request import Request
-from api.http.responses import Raw, Reply, Response, Stream, encode_response, make_reply
-from api.http.sliding_window import Budget
+from api.http.responses import RawResponse, Reply, Response, Stream, encode_response, make_reply
+from api.http.sliding_window import RateLimitBudget
 from api.resources import etags, listing
 from api.resources.names import NameResolver
 from api.resources.route import Route
@@ -38,7 +38,7 @@ from api.resources.subject import Subject
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.log.errors import OutcomeUnknown, Unavailable
-from consensus.model.expansion import limit_request
+from consensus.model.expansion import limit_request_expansion
 from consensus.model.namespace import NAME_PATTERN
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
@@ -56,7 +56,7 @@ class Caller:
 
     def __init__(self, address: str) -> None:
         self.address = address
-        self.budget: Budget | None = None
+        self.budget: RateLimitBudget | None = None
         self.address_cost = 0
 
 
@@ -68,10 +68,10 @@ class Dispatcher(Struct, frozen=True):
     def admit(self, caller: Caller, use: Use, *, cost: int = 1) -> None:
         """Count a request against the address's rate limit, before any other check. Raises RateLimited."""
         caller.budget = self.services.limits.charge_address(caller.address, use, self.services.deps.now_s(), cost=cost)
-        enforce(caller.budget, use, "address")
+        raise_if_rate_limited(caller.budget, use, "address")
         caller.address_cost = cost
 
-    def admit_client(self, caller: Caller, use: Use) -> None:
+    def use_client_rate_limit(self, caller: Caller, use: Use) -> None:
         """Move an authenticated request from one of Hivemind's own clients to the larger per-address rate limit.
 
         Raises `RateLimited`.
@@ -79,7 +79,7 @@ class Dispatcher(Struct, frozen=True):
         cost, caller.address_cost = caller.address_cost, 0
         now_s = self.services.deps.now_s()
         caller.budget = self.services.limits.move_to_client_budget(caller.address, use, now_s, cost=cost)
-        enforce(caller.budget, use, "address")
+        raise_if_rate_limited(caller.budget, use, "address")
 
     def require_usable_state(self) -> None:
         """Raise `Unavailable` while this node's state must not be used to serve requests."""
@@ -90,8 +90,8 @@ class Dispatcher(Struct, frozen=True):
     def charge(self, caller: Caller, identity: Identity, use: Use, *, cost: int = 1) -> None:
         """Count a request against the rate limit of its user or API key. Raises RateLimited."""
         budget = self.services.limits.charge_identity(identity, use, self.services.deps.now_s(), cost=cost)
-        caller.budget = pick_tighter(caller.budget, budget)
-        enforce(budget, use, "user or API key")
+        caller.budget = pick_tighter_budget(caller.budget, budget)
+        raise_if_rate_limited(budget, use, "user or API key")
 
     async def dispatch(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool = False
@@ -101,19 +101,19 @@ class Dispatcher(Struct, frozen=True):
         If `free` is set, the request does not count against its user's rate limit.
         """
         if not route.reads:
-            if (term := OwnTerm.begin(self.services.deps, self.services.catch_up, route)) is not None:
+            if (term := LeaderTermGuard.begin(self.services.deps, self.services.catch_up, route)) is not None:
                 try:
                     with self._explain_quorum_loss():
                         return await self._dispatch_once(request, caller, route, path, free=free, own_term=term)
                 except Exception:
                     # Any error may be due to stale state. Then the request starts again below.
-                    if await term.stands():
+                    if await term.is_result_valid():
                         raise
             await self._prepare_write(request, route, caller.address)
         elif not route.probe:
             await self.services.catch_up.prepare_read()
         while True:
-            with suppress(_AccessChanged), self._mark_unconfirmed(), self._explain_quorum_loss():
+            with suppress(_AccessChanged), self._annotate_stale_not_found(), self._explain_quorum_loss():
                 return await self._dispatch_once(request, caller, route, path, free=free)
 
     async def _prepare_write(self, request: Request, route: Route[Call], address: str) -> None:
@@ -122,16 +122,18 @@ class Dispatcher(Struct, frozen=True):
         Raises `Unavailable`.
         """
         if route.name in LEADERLESS_ROUTES:
-            await self.services.catch_up.prepare_leaderless()
+            await self.services.catch_up.catch_up_best_effort()
             return
         with self._explain_quorum_loss():
             self.require_usable_state()
             # A request without credentials gets 401 in any state.
             if route.access is Access.PUBLIC or request.headers.get("authorization"):
-                await self.services.catch_up.prepare_write(partial(is_exempt, self.services, route, request, address))
+                await self.services.catch_up.prepare_write(
+                    partial(works_without_leader, self.services, route, request, address)
+                )
 
     @contextmanager
-    def _mark_unconfirmed(self) -> Iterator[None]:
+    def _annotate_stale_not_found(self) -> Iterator[None]:
         """Add a note to the message of a `NotFound` raised in the block if the local state may be stale."""
         try:
             yield
@@ -158,13 +160,13 @@ class Dispatcher(Struct, frozen=True):
         path: Mapping[str, str],
         *,
         free: bool,
-        own_term: OwnTerm | None = None,
+        own_term: LeaderTermGuard | None = None,
     ) -> Reply:
         address = caller.address
         versions.check(request.headers.get("accept"))
         query = request.parse_query()
-        namespace = take_namespace(route, query)
-        target = format_target(request.path.removeprefix("/api"), namespace)
+        namespace = pop_namespace_parameter(route, query)
+        target = format_audit_target(request.path.removeprefix("/api"), namespace)
         identity, names, reach, still_allowed = None, None, EVERYWHERE, lambda: True
         pieces: AsyncIterator[bytes] | None = None
         has_key = is_keyed(route, request.headers, self.services.deps.replica.state)
@@ -172,11 +174,11 @@ class Dispatcher(Struct, frozen=True):
             self.require_usable_state()
             authorization = request.headers.get("authorization")
             identity = await self.services.authenticator.identify(authorization, address)
-            authorise_request(identity, route.name)
+            authorise_run_request(identity, route.name)
             if route.counted:
                 is_watching = route.reads and request.headers.get("user-agent") == EXEMPT_USER_AGENT
                 if is_watching:
-                    self.admit_client(caller, "reads")
+                    self.use_client_rate_limit(caller, "reads")
                 cost = 0 if route.probe or free or is_watching else 1
                 self.charge(caller, identity, "reads" if route.reads else "writes", cost=cost)
             names = NameResolver(identity, route.need, namespace or query.text(NAMESPACE.name))
@@ -193,7 +195,7 @@ class Dispatcher(Struct, frozen=True):
             path=path,
             target=target,
             address=address,
-            query=read_query(route, query),
+            query=check_query_parameters(route, query),
             headers=request.headers,
             identity=identity,
             names=names,
@@ -207,8 +209,8 @@ class Dispatcher(Struct, frozen=True):
         )
         call.own_term = own_term
         if has_key and names is not None:
-            write = make_keyed_write(call, names, partial(self._run_write, call))
-            reply = await render(await write.respond(), call)
+            write = make_idempotent_write(call, names, partial(self._run_write, call))
+            reply = await render_reply(await write.respond(), call)
             if write.is_replayed:
                 reply.headers[REPLAYED] = "true"
             return reply
@@ -220,7 +222,7 @@ class Dispatcher(Struct, frozen=True):
             # may be newer than the row.
             if not route.reads or identity is None or _is_row_missing(state, route.place, path):
                 raise
-            if await self.services.catch_up.find_newer(state) is None:
+            if await self.services.catch_up.fetch_newer_state(state) is None:
                 raise
         return await self._respond(call)
 
@@ -244,34 +246,34 @@ class Dispatcher(Struct, frozen=True):
                 keys, reach = _check_permission(state, names, route, path)
                 if not _is_row_missing(state, route.place, keys):
                     return keys, reach
-            if await self.services.catch_up.find_newer(state) is not None and not still_allowed():
+            if await self.services.catch_up.fetch_newer_state(state) is not None and not still_allowed():
                 raise _AccessChanged
         return authorise(self.services, names, route, path=path, target=target, address=address)
 
     async def _respond(self, call: Call) -> Reply:
         if not call.route.reads:
-            return await render(await self._run_write(call), call)
+            return await render_reply(await self._run_write(call), call)
         if call.query.boolean("consistent"):
-            await self._confirm()
+            await self._wait_for_read_barrier()
         poll = LongPoll(call.query, call.deps.replica, self.services.closing, call.deps.cluster)
         await poll.wait_for_index()
         while True:
             if poll.waits and not call.still_allowed():
                 raise _AccessChanged
-            reply = await render(await self._run_read(call), call)
+            reply = await render_reply(await self._run_read(call), call)
             if reply.status != 304 or not await poll.wait_for_change():
                 # With a later index, a client that waits for the next one would miss a change.
                 reply.headers[INDEX] = str(poll.index)
                 return reply
 
-    async def _run_write(self, call: Call) -> Response | Raw | Stream:
+    async def _run_write(self, call: Call) -> Response | RawResponse | Stream:
         # No limit without a body: such a request uses only input that was already accepted, and deletions must always
         # work.
-        budget = nullcontext() if call.route.body is None else limit_request()
+        budget = nullcontext() if call.route.body is None else limit_request_expansion()
         with budget, self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
             return _add_warnings(await run_handler(call), call.warnings)
 
-    async def _run_read(self, call: Call) -> Response | Raw | Stream:
+    async def _run_read(self, call: Call) -> Response | RawResponse | Stream:
         """Run the handler of a read, and return its result.
 
         If the result depends only on the cluster state (`Route.of_state`), it is cached for that state.
@@ -290,7 +292,7 @@ class Dispatcher(Struct, frozen=True):
             known = answers.keep(key, state, replace(raw, digest=etags.digest_body(raw.body)))
         return known
 
-    async def _confirm(self) -> None:
+    async def _wait_for_read_barrier(self) -> None:
         """Wait until the local state is current.
 
         Raises `Unavailable` if no leader confirms it within `leader_wait_s`.
@@ -321,7 +323,7 @@ class Dispatcher(Struct, frozen=True):
         return common
 
 
-class _Operation(Protocol):
+class _AuthorisableRoute(Protocol):
     @property
     def name(self) -> str: ...
     @property
@@ -334,13 +336,13 @@ class _Operation(Protocol):
     def sifted(self) -> bool: ...
 
 
-def _add_warnings(answer: Response | Raw | Stream, warnings: Sequence[str]) -> Response | Raw | Stream:
+def _add_warnings(answer: Response | RawResponse | Stream, warnings: Sequence[str]) -> Response | RawResponse | Stream:
     if not warnings or not isinstance(answer, Response) or not isinstance(data := to_builtins(answer.data), dict):
         return answer
     return replace(answer, data={**data, "warnings": list(dict.fromkeys([*data.get("warnings", ()), *warnings]))})
 
 
-def take_namespace(route: Route[Call], query: Query) -> str | None:
+def pop_namespace_parameter(route: Route[Call], query: Query) -> str | None:
     """Remove and return the `namespace` query parameter, which scopes the names in the request.
 
     Return None for routes that do not take one, such as lists, where the parameter stays in `query` as a filter. Raises
@@ -354,7 +356,7 @@ def take_namespace(route: Route[Call], query: Query) -> str | None:
     return namespace
 
 
-def format_target(path: str, namespace: str | None) -> str:
+def format_audit_target(path: str, namespace: str | None) -> str:
     """Format a request's target for the audit log: its `path` relative to ``/api``, plus any namespace given."""
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
 
@@ -364,7 +366,13 @@ def _is_row_missing(state: State, place: Subject | None, path: Mapping[str, str]
 
 
 def authorise(
-    services: Services, names: NameResolver, route: _Operation, *, path: Mapping[str, str], target: str, address: str
+    services: Services,
+    names: NameResolver,
+    route: _AuthorisableRoute,
+    *,
+    path: Mapping[str, str],
+    target: str,
+    address: str,
 ) -> tuple[Mapping[str, str], NamespaceScope]:
     """Resolve the names in `path` to row keys, and check the client's permission.
 
@@ -387,25 +395,25 @@ def authorise_call(call: Call, names: NameResolver, path: Mapping[str, str]) -> 
         call.path, call.reach = _check_permission(call.committed_state, names, call.route, path)
 
 
-def make_keyed_write(
-    call: Call, names: NameResolver, handle: Callable[[], Awaitable[Response | Raw | Stream]]
-) -> KeyedWrite:
+def make_idempotent_write(
+    call: Call, names: NameResolver, handle: Callable[[], Awaitable[Response | RawResponse | Stream]]
+) -> IdempotentWrite:
     """Build the idempotent write for a call whose path is not resolved yet.
 
     Raises `PermissionDenied` if the user may not perform the operation in any namespace.
     """
     with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
-        call.identity.require_enrolled(call.route.name)
+        call.identity.require_second_factor(call.route.name)
         call.identity.authorise(call.route.need)
-    return KeyedWrite(call, partial(authorise_call, call, names, call.path), handle)
+    return IdempotentWrite(call, partial(authorise_call, call, names, call.path), handle)
 
 
 def _check_permission(
-    state: State, names: NameResolver, route: _Operation, path: Mapping[str, str]
+    state: State, names: NameResolver, route: _AuthorisableRoute, path: Mapping[str, str]
 ) -> tuple[Mapping[str, str], NamespaceScope]:
     """Do the same as `authorise`, but without writing to the audit log."""
     place, identity = route.place, names.identity
-    identity.require_enrolled(route.name)
+    identity.require_second_factor(route.name)
     reach = identity.authorise(route.need)
     keys = names.keys(state, route.path, path, place)
     if place is None:
@@ -423,7 +431,7 @@ def _check_permission(
 
 @contextmanager
 def _audit_refusals(
-    services: Services, names: NameResolver, route: _Operation, *, target: str, address: str
+    services: Services, names: NameResolver, route: _AuthorisableRoute, *, target: str, address: str
 ) -> Iterator[None]:
     """Record in the audit log any authorisation failure raised in the block.
 
@@ -445,29 +453,29 @@ def _audit_refusals(
         raise
 
 
-def read_query(route: Route[Call], query: Query) -> Query:
+def check_query_parameters(route: Route[Call], query: Query) -> Query:
     """Return `query` unchanged. Raises `InvalidRequest` if it has parameters that `route` does not accept."""
     if route.listing is None:
         known = (*route.parameters, NAMESPACE) if route.takes_namespace else route.parameters
         known += (listing.FIELDS,) if route.selects_fields else ()
-        query.refuse_unknown((*known, *COMMON) if route.reads else known)
+        query.refuse_unknown((*known, *COMMON_GET_PARAMETERS) if route.reads else known)
     return query
 
 
-async def run_handler(call: Call) -> Response | Raw | Stream:
+async def run_handler(call: Call) -> Response | RawResponse | Stream:
     """Run the route's handler, and apply the `fields` parameter to a single-object result.
 
     Lists apply that parameter to their items themselves.
     """
     route = call.route
-    fields = listing.read_fields(call.query, route.answer) if route.selects_fields else None
-    response = await decide(call)
+    fields = listing.parse_selected_fields(call.query, route.answer) if route.selects_fields else None
+    response = await run_with_conflict_retry(call)
     if fields is None or not isinstance(response, Response):
         return response
     return replace(response, data=listing.select_fields([response.data], fields, route.answer)[0])
 
 
-async def render(answer: Response | Raw | Stream, call: Call) -> Reply:
+async def render_reply(answer: Response | RawResponse | Stream, call: Call) -> Reply:
     """Convert a handler's result into an HTTP reply, with an ETag for reads and compression where worthwhile."""
     if isinstance(answer, Stream):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
@@ -483,14 +491,14 @@ async def render(answer: Response | Raw | Stream, call: Call) -> Reply:
     body, status = raw.body, raw.status
     added: dict[str, str] = {}
     if call.route.reads and status == 200:
-        row = etags.digest_subject(call.route, call.path, call.state)
+        row = etags.digest_route_row(call.route, call.path, call.state)
         tag = etags.make_etag(raw.digest or etags.digest_body(body), row)
-        if etags.matches(call.headers.get("if-none-match"), tag):
+        if etags.matches_if_none_match(call.headers.get("if-none-match"), tag):
             return Reply(304, {"ETag": tag}, b"")
         added["ETag"] = tag
     if len(body) >= compression.MIN_BYTES:
         added["Vary"] = "Accept-Encoding"
-        coding = compression.choose(call.headers.get("accept-encoding"))
+        coding = compression.choose_content_coding(call.headers.get("accept-encoding"))
         if coding is not None:
             body = await compression.compress(body, coding)
             added["Content-Encoding"] = coding

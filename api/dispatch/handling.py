@@ -9,17 +9,17 @@ import trio
 
 from api import repeatable
 from api.dispatch.call import Call
-from api.dispatch.decision import Decision
+from api.dispatch.decision import OptimisticWrite
 from api.http.errors import Overtaken, Unavailable
-from api.http.responses import Raw, Response, Stream
+from api.http.responses import RawResponse, Response, Stream
 from api.resources.effects import commits_once
-from consensus.model.expansion import limit_request
+from consensus.model.expansion import limit_request_expansion
 
 FIRST_BACKOFF_S = 0.01
 MAX_BACKOFF_S = 0.25
 
 
-async def decide(call: Call) -> Response | Raw | Stream:
+async def run_with_conflict_retry(call: Call) -> Response | RawResponse | Stream:
     """Run the handler, retrying after write conflicts, and return its result.
 
     Raises the handler's errors, or `Unavailable` if the conflicts persist.
@@ -27,7 +27,7 @@ async def decide(call: Call) -> Response | Raw | Stream:
     # An atomic batch is retried as a whole.
     if call.is_batched or not commits_once(call.route):
         return await call.route.handler(call)
-    result = await _run_once(call)
+    result = await _try_handler_once(call)
     deadline_s, backoff_s = trio.current_time() + call.deps.settings.propose_timeout_s, FIRST_BACKOFF_S
     while result is None:
         if trio.current_time() >= deadline_s:
@@ -36,16 +36,16 @@ async def decide(call: Call) -> Response | Raw | Stream:
         await trio.sleep(random.uniform(0, backoff_s))
         backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
         # A lost response is rebuilt in one run, which must draw the same random values as this one.
-        with repeatable.restart_sequence(), nullcontext() if call.route.body is None else limit_request():
-            result = await _run_once(call)
+        with repeatable.restart_sequence(), nullcontext() if call.route.body is None else limit_request_expansion():
+            result = await _try_handler_once(call)
     await call.confirm()
     return result
 
 
-async def _run_once(call: Call) -> Response | Raw | Stream | None:
+async def _try_handler_once(call: Call) -> Response | RawResponse | Stream | None:
     """Run the handler once. Return None if it lost a write conflict, and so changed nothing."""
     warnings, image_warnings = len(call.warnings), len(call.image_warnings)
-    call.decision = Decision()
+    call.decision = OptimisticWrite()
     try:
         return await call.route.handler(call)
     except* Overtaken:

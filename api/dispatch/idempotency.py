@@ -18,7 +18,7 @@ import trio
 from msgspec.structs import replace
 
 from api import repeatable
-from api.dispatch.attempt import Attempt
+from api.dispatch.attempt import IdempotentAttempt
 from api.dispatch.call import INLINE_BODY_BYTES, Call
 from api.dispatch.leaderless import is_dry_run
 from api.dispatch.request_context import OTHER_REQUEST, RequestContext, make_context, open_context, seal_context
@@ -32,13 +32,13 @@ from api.http.errors import (
     Unavailable,
     translate,
 )
-from api.http.responses import Raw, Response, Stream, encode_response
-from api.resources.effects import Effects, classify_effects
+from api.http.responses import RawResponse, Response, Stream, encode_response
+from api.resources.effects import RouteSideEffects, classify_effects
 from api.resources.route import Route
 from consensus.commands import ClaimRequest
 from consensus.log.errors import ConsensusError
 from consensus.log.features import STORED_RESPONSES
-from consensus.model.origin import OnceRecord, StoredResponse, find_unexpired, scope_key
+from consensus.model.origin import OnceRecord, StoredResponse, find_unexpired_record, scope_idempotency_key
 from consensus.outcomes import Refusal
 from consensus.store.state import State
 
@@ -54,18 +54,18 @@ LEADER_WAIT_S = 2.0
 
 
 def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
-    """Return whether a request must run as a `KeyedWrite`.
+    """Return whether a request must run as a `IdempotentWrite`.
 
     Until all nodes can store responses, only the state machine checks idempotency keys.
     """
     return (
         "idempotency-key" in headers
-        and classify_effects(route) is not Effects.UNTRACKED
+        and classify_effects(route) is not RouteSideEffects.UNTRACKED
         and state.feature_level >= STORED_RESPONSES
     )
 
 
-class KeyedWrite:
+class IdempotentWrite:
     """A write request with an Idempotency-Key, from a user who may perform the operation in some namespace.
 
     Args:
@@ -75,19 +75,22 @@ class KeyedWrite:
     """
 
     def __init__(
-        self, call: Call, authorise: Callable[[], None], handle: Callable[[], Awaitable[Response | Raw | Stream]]
+        self,
+        call: Call,
+        authorise: Callable[[], None],
+        handle: Callable[[], Awaitable[Response | RawResponse | Stream]],
     ) -> None:
         self.is_replayed = False
         self._call, self._authorise, self._handle = call, authorise, handle
         self._deps, self._store = call.deps, call.services.responses
-        self._key = scope_key(call.identity.user_id, call.idempotency_key or "")
-        self._is_external = classify_effects(call.route) is Effects.EXTERNAL
+        self._key = scope_idempotency_key(call.identity.user_id, call.idempotency_key or "")
+        self._is_external = classify_effects(call.route) is RouteSideEffects.EXTERNAL
         self._fingerprint = ""
         self._upload = None
         if call.route.upload:
             call.pieces = self._upload = _HashedUpload(call.pieces)
 
-    async def respond(self) -> Raw:
+    async def respond(self) -> RawResponse:
         """Run the request or replay its first successful response. Raises `ApiError`, and the handler's errors."""
         self._fingerprint = await self._call.compute_fingerprint()
         async with self._store.lock(self._key):
@@ -95,7 +98,7 @@ class KeyedWrite:
                 await trio.lowlevel.checkpoint()
         return response
 
-    async def _try(self) -> Raw | None:
+    async def _try(self) -> RawResponse | None:
         """Return the response, or None to try again because another attempt with the same key got ahead."""
         self._call.attempt = None
         row, committed = self._store.find(self._key), self._find_commit()
@@ -103,8 +106,8 @@ class KeyedWrite:
             first = self._open(row.sealed)
             if not row.is_claim:
                 return await self._replay(first)
-            if self._is_held(row):
-                await self._wait_for_holder(row)
+            if self._is_claimed_by_live_node(row):
+                await self._wait_for_claim_holder(row)
                 return None
             if committed is not None and not self._store.is_released(row):
                 raise ResponseLost(f"node {row.node_id} stopped before it responded, and may not have finished")
@@ -115,44 +118,50 @@ class KeyedWrite:
         if committed is not None:
             first = self._open(committed.context)
             if not self._is_external:
-                return None if await self._wait_for_row(row) else await self._rebuild(first, committed)
+                return (
+                    None
+                    if await self._wait_for_stored_response(row)
+                    else await self._rebuild_response(first, committed)
+                )
         self._authorise()
         if await is_dry_run(self._call.route, self._call.query, self._call.read_raw_body):
             return await self._run_handler()
         context = make_context(self._call, self._fingerprint)
-        attempt = self._call.attempt = Attempt(seal_context(self._deps, context))
-        return await (self._run_claimed(context, attempt, row) if self._is_external else self._run(context, attempt))
+        attempt = self._call.attempt = IdempotentAttempt(seal_context(self._deps, context))
+        return await (
+            self._claim_key_and_run(context, attempt, row) if self._is_external else self._run(context, attempt)
+        )
 
-    async def _run(self, context: RequestContext, attempt: Attempt) -> Raw | None:
+    async def _run(self, context: RequestContext, attempt: IdempotentAttempt) -> RawResponse | None:
         try:
-            with repeatable.seeded(context.seed):
+            with repeatable.use_seed(context.seed):
                 response = await self._run_handler()
         except Exception as error:
             # A commit by another attempt can make the handler fail in any way.
-            if self._is_overtaken(attempt):
+            if self._has_other_attempt_won(attempt):
                 return None
             failure = translate(error)
             if isinstance(failure, Conflict | NotFound):
                 await self._confirm_state()
-                if self._is_overtaken(attempt):
+                if self._has_other_attempt_won(attempt):
                     return None
             raise failure from error
-        if self._is_overtaken(attempt):
+        if self._has_other_attempt_won(attempt):
             return None
         if not attempt.is_final:
             return response
         has_committed = self._find_commit() is not None
-        row = await self._make_row(context, response)
+        row = await self._make_stored_response(context, response)
         if has_committed:
             self._store.enqueue(row)
             return response
         # Nothing had to change, so no other node knows the key yet.
         outcome = (await self._deps.proposer.propose(ClaimRequest(row))).outcome
-        return None if isinstance(outcome, Refusal) and self._is_overtaken(attempt) else response
+        return None if isinstance(outcome, Refusal) and self._has_other_attempt_won(attempt) else response
 
-    async def _run_claimed(
-        self, context: RequestContext, attempt: Attempt, abandoned: StoredResponse | None
-    ) -> Raw | None:
+    async def _claim_key_and_run(
+        self, context: RequestContext, attempt: IdempotentAttempt, abandoned: StoredResponse | None
+    ) -> RawResponse | None:
         node_id = self._deps.cluster.node_id
         claim = StoredResponse(
             key=self._key,
@@ -166,7 +175,7 @@ class KeyedWrite:
             if not await self._claim(claim, abandoned):
                 return None
             response = await self._run_handler()
-            row = await self._make_row(context, response)
+            row = await self._make_stored_response(context, response)
         finally:
             self._store.enqueue(row)
         if self._deps.cluster.leader_id is not None:
@@ -192,7 +201,7 @@ class KeyedWrite:
             raise Unavailable(committed.outcome.message)
         return not isinstance(committed.outcome, Refusal)
 
-    async def _replay(self, first: RequestContext) -> Raw:
+    async def _replay(self, first: RequestContext) -> RawResponse:
         if self._upload is not None and await self._upload.finish() != first.upload_digest:
             raise Conflict(OTHER_REQUEST)
         if first.response is None:
@@ -200,16 +209,16 @@ class KeyedWrite:
         self.is_replayed = True
         return first.response
 
-    async def _rebuild(self, first: RequestContext, committed: OnceRecord) -> Raw:
+    async def _rebuild_response(self, first: RequestContext, committed: OnceRecord) -> RawResponse:
         transition = self._deps.replica.unanswered.find(self._key)
         # A plan against the current state would report that nothing has changed.
         if transition is None and not self._call.route.replicated:
             raise ResponseLost("this node no longer has the state from which to rebuild it")
-        attempt = self._call.attempt = Attempt(committed.context, committed, transition)
+        attempt = self._call.attempt = IdempotentAttempt(committed.context, committed, transition)
         self._call.image_warnings.clear()
         try:
             self._authorise()
-            with repeatable.seeded(first.seed):
+            with repeatable.use_seed(first.seed):
                 response = await self._run_handler()
         except Exception as error:
             failure = translate(error)
@@ -218,17 +227,17 @@ class KeyedWrite:
             raise ResponseLost(f"it cannot be rebuilt ({failure.message})") from error
         if transition is not None and not attempt.is_past_commit:
             raise ResponseLost("the request now leads to another plan")
-        self._store.enqueue(await self._make_row(first, response))
+        self._store.enqueue(await self._make_stored_response(first, response))
         self.is_replayed = True
         return response
 
-    async def _run_handler(self) -> Raw:
+    async def _run_handler(self) -> RawResponse:
         result = await self._handle()
         if isinstance(result, Stream):
             raise TypeError(f"{self._call.route.name} returns a stream, so it belongs in IGNORING_KEYS")
         return encode_response(result) if isinstance(result, Response) else result
 
-    async def _make_row(self, context: RequestContext, response: Raw) -> StoredResponse:
+    async def _make_stored_response(self, context: RequestContext, response: RawResponse) -> StoredResponse:
         digest = b"" if self._upload is None else await self._upload.finish()
         context = replace(context, seed=b"", upload_digest=digest, response=response)
         if len(response.body) > INLINE_BODY_BYTES:
@@ -247,9 +256,9 @@ class KeyedWrite:
             raise
 
     def _find_commit(self) -> OnceRecord | None:
-        return find_unexpired(self._deps.replica.state.once, self._key, self._deps.now_s())
+        return find_unexpired_record(self._deps.replica.state.once, self._key, self._deps.now_s())
 
-    def _is_overtaken(self, attempt: Attempt) -> bool:
+    def _has_other_attempt_won(self, attempt: IdempotentAttempt) -> bool:
         committed = self._find_commit()
         is_foreign = committed is not None and committed.context != attempt.context
         return is_foreign or self._store.find(self._key) is not None
@@ -268,22 +277,22 @@ class KeyedWrite:
         node = self._deps.replica.state.nodes.get(node_id)
         return "" if node is None else node.boot_id
 
-    def _is_held(self, claim: StoredResponse) -> bool:
+    def _is_claimed_by_live_node(self, claim: StoredResponse) -> bool:
         """Return whether another node may still be running the request. On this node, the lock rules that out."""
         if claim.node_id == self._deps.cluster.node_id or claim.boot_id != self._find_boot_id(claim.node_id):
             return False
         member = self._deps.cluster.members().get(claim.node_id)
         return member is not None and member.state in ("alive", "suspect")
 
-    async def _wait_for_holder(self, claim: StoredResponse) -> None:
+    async def _wait_for_claim_holder(self, claim: StoredResponse) -> None:
         with trio.move_on_after(CLAIM_WAIT_S):
-            while self._is_held(claim):
-                if await self._wait_for_row(claim):
+            while self._is_claimed_by_live_node(claim):
+                if await self._wait_for_stored_response(claim):
                     break
             return
         raise Unavailable(f"the first request with this Idempotency-Key is still running at node {claim.node_id}")
 
-    async def _wait_for_row(self, seen: StoredResponse | None) -> bool:
+    async def _wait_for_stored_response(self, seen: StoredResponse | None) -> bool:
         """Wait up to `RESPONSE_WAIT_S` for the key's stored response to change, and return whether it did."""
         with trio.move_on_after(RESPONSE_WAIT_S):
             await self._deps.replica.watch.wait_until(lambda: self._store.find(self._key) != seen)

@@ -19,9 +19,9 @@ from api.dispatch.call import MAX_OPERATIONS, Services
 from api.http.errors import AuthenticationFailed
 from api.http.query import Query
 from api.http.request import Request
-from api.resources.effects import Effects, classify_effects
+from api.resources.effects import RouteSideEffects, classify_effects
 from api.resources.route import Route, RouteTable
-from consensus.model.origin import find_unexpired, scope_key
+from consensus.model.origin import find_unexpired_record, scope_idempotency_key
 
 LEADERLESS_ROUTES = frozenset(
     {
@@ -47,7 +47,8 @@ LEADERLESS_ROUTES = frozenset(
         "POST /cluster/upgrade/cancel",
         "POST /images/prune",
         "POST /images/pull",
-        # Files. Those of a replicated volume need a leader, because the volume may have moved (`confirm_writer`).
+        # Files. Those of a replicated volume need a leader, because the volume may have moved
+        # (`catch_up_before_volume_write`).
         "POST /kept-copies/{copy_id}/recover",
         "PUT /containers/{container_id}/files",
         "PUT /volumes/{volume_name}/file",
@@ -94,7 +95,7 @@ async def is_dry_run(route: Route[Any], query: Query, read_body: Callable[[], Aw
         return False  # The handler reports what is wrong with the body.
 
 
-async def is_exempt(services: Services, route: Route[Any], request: Request, address: str) -> bool:
+async def works_without_leader(services: Services, route: Route[Any], request: Request, address: str) -> bool:
     """Return whether a request works without a leader although its route is not listed.
 
     This applies to a dry run, to a retry whose result this node already has, and to a batch whose operations all work
@@ -106,23 +107,23 @@ async def is_exempt(services: Services, route: Route[Any], request: Request, add
     except AuthenticationFailed:
         return False
     key = request.headers.get("idempotency-key")
-    if key is not None and _has_result(services, route, scope_key(identity.user_id, key)):
+    if key is not None and _has_stored_result(services, route, scope_idempotency_key(identity.user_id, key)):
         return True
     read_body = partial(request.body.read_all, route.body_limit_bytes or services.deps.settings.body_limit_bytes)
     if route.path == "/batch":
-        return await _is_exempt_batch(services.table, await read_body())
+        return await _batch_works_without_leader(services.table, await read_body())
     return await is_dry_run(route, request.parse_query(), read_body)
 
 
-def _has_result(services: Services, route: Route[Any], key: str) -> bool:
+def _has_stored_result(services: Services, route: Route[Any], key: str) -> bool:
     effects, response = classify_effects(route), services.responses.find(key)
     if response is not None:
-        return effects is not Effects.UNTRACKED and not response.is_claim
-    committed = find_unexpired(services.deps.replica.state.once, key, services.deps.now_s())
-    return effects is Effects.LOG and committed is not None and bool(committed.context)
+        return effects is not RouteSideEffects.UNTRACKED and not response.is_claim
+    committed = find_unexpired_record(services.deps.replica.state.once, key, services.deps.now_s())
+    return effects is RouteSideEffects.LOG and committed is not None and bool(committed.context)
 
 
-async def _is_exempt_batch(table: RouteTable[Any], body: bytes) -> bool:
+async def _batch_works_without_leader(table: RouteTable[Any], body: bytes) -> bool:
     try:
         operations = msgspec.json.decode(body, type=_Batch).operations
     except _MALFORMED:

@@ -32,7 +32,7 @@ async def lock_volume(
     state machine rejects its command if there is a conflict.
     """
     await call.confirm()
-    if call.is_batched or call.is_rebuilt or volume not in call.state.volumes:
+    if call.is_batched or call.is_rebuilding_response or volume not in call.state.volumes:
         yield
         return
     row = make_operation(call.state, call.deps.cluster.node_id, step, activity, title, volume, node_id)

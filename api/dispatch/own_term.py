@@ -14,16 +14,16 @@ from typing import Any
 from api.catch_up import CatchUp
 from api.deps import Deps
 from api.http.errors import Unavailable
-from api.resources.effects import Effects, classify_effects
+from api.resources.effects import RouteSideEffects, classify_effects
 from api.resources.route import Route
 from consensus.apply.origin import OVERTAKEN
 from consensus.commands import AnyCommand
 from consensus.log.features import PREMISES
 from consensus.model.origin import Origin
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 
 
-class OwnTerm:
+class LeaderTermGuard:
     """Ties one request to the Raft term in which it arrived at this node, the leader."""
 
     def __init__(self, deps: Deps, catch_up: CatchUp) -> None:
@@ -32,31 +32,35 @@ class OwnTerm:
         self._stands: bool | None = None
 
     @classmethod
-    def begin(cls, deps: Deps, catch_up: CatchUp, route: Route[Any]) -> OwnTerm | None:
-        """Return an `OwnTerm` for the request, or None if the state must be confirmed before the handler runs."""
+    def begin(cls, deps: Deps, catch_up: CatchUp, route: Route[Any]) -> LeaderTermGuard | None:
+        """Return an `LeaderTermGuard` for the request, or None if the state must be confirmed before the handler
+        runs.
+        """
         cluster = deps.cluster
         # A sole voter confirms its state without messages. A leader that may be isolated could only respond with 504.
         if len(cluster.voters) < 2 or catch_up.may_lag or not catch_up.was_just_confirmed:
             return None
-        is_one_command = route.replicated and classify_effects(route) is Effects.LOG
+        is_one_command = route.replicated and classify_effects(route) is RouteSideEffects.LOG
         return cls(deps, catch_up) if is_one_command and deps.replica.state.feature_level >= PREMISES else None
 
     def _still_leads(self) -> bool:
         cluster = self._deps.cluster
         return cluster.term == self._term and cluster.leader_id == cluster.node_id
 
-    async def stands(self) -> bool:
+    async def is_result_valid(self) -> bool:
         """Return whether the request's result is valid and may be sent. If not, the request has had no effect."""
         if self._stands is None:
-            self._stands = self._still_leads() and await self._catch_up.try_confirm() and self._still_leads()
+            self._stands = (
+                self._still_leads() and await self._catch_up.try_confirm_with_leader() and self._still_leads()
+            )
         return self._stands
 
     async def confirm(self) -> None:
-        """Raise `Unavailable` unless the result is valid according to `stands`."""
-        if not await self.stands():
+        """Raise `Unavailable` unless the result is valid according to `is_result_valid`."""
+        if not await self.is_result_valid():
             raise Unavailable("the leader has changed; nothing was done")
 
-    async def propose(self, command: AnyCommand, origin: Origin) -> Committed:
+    async def propose(self, command: AnyCommand, origin: Origin) -> CommittedCommand:
         """Propose the request's command. Raises `Unavailable` if the term has ended, and the proposer's errors."""
         proposer, timeout_s = self._deps.proposer, self._deps.settings.propose_timeout_s
         if self._stands is not None:

@@ -14,7 +14,7 @@ from nacl.exceptions import CryptoError
 from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import Conflict, PermissionDenied, Unavailable
-from api.http.responses import Raw
+from api.http.responses import RawResponse
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.authorization.grants import Grant
 from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
@@ -46,7 +46,7 @@ class RequestContext(Struct, frozen=True, kw_only=True, omit_defaults=True):
     credentials_version: int = 0
     run_id: str = ""
     upload_digest: bytes = b""
-    response: Raw | None = None
+    response: RawResponse | None = None
 
 
 def make_context(call: Call, fingerprint: str) -> RequestContext:
@@ -86,7 +86,7 @@ def open_context(call: Call, sealed: bytes, fingerprint: str) -> RequestContext:
         raise Unavailable("this node lacks the key that encrypts the stored response; try another node") from None
     if (first.fingerprint, first.query) != (fingerprint, call.query.values):
         raise Conflict(OTHER_REQUEST)
-    if not _has_credentials(call, first):
+    if not _has_same_credentials(call, first):
         raise Conflict("the Idempotency-Key was used with other credentials, and only they get the response")
     if (lost := _find_lost_permission(call, first)) is not None:
         raise PermissionDenied(
@@ -95,7 +95,7 @@ def open_context(call: Call, sealed: bytes, fingerprint: str) -> RequestContext:
     return first
 
 
-def _has_credentials(call: Call, first: RequestContext) -> bool:
+def _has_same_credentials(call: Call, first: RequestContext) -> bool:
     identity = call.identity
     if identity.run is not None and identity.run.id != first.run_id:
         return False

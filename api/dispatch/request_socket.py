@@ -29,9 +29,9 @@ from api.auth.identity import Identity
 from api.dispatch.dispatcher import INDEX, Caller, Dispatcher
 from api.dispatch.sockets import SocketRoute
 from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
-from api.http.cors import list_member_origins
+from api.http.cors import list_node_origins
 from api.http.errors import ApiError, InvalidRequest, NotFound, RateLimited, translate
-from api.http.liveness import compute_next_check_s, is_cut_off
+from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
 from api.http.request import Request
 from api.http.responses import JSON, Reply, encode, make_error_reply
 
@@ -62,7 +62,7 @@ class Greeting(Struct, frozen=True, kw_only=True):
     stale: bool
 
 
-class _Message(Struct, frozen=True):
+class _ClientMessage(Struct, frozen=True):
     id: int
     method: str = "GET"
     path: str = ""
@@ -71,7 +71,7 @@ class _Message(Struct, frozen=True):
     cancel: bool = False
 
 
-_messages = msgspec.json.Decoder(_Message)
+_messages = msgspec.json.Decoder(_ClientMessage)
 
 
 class RequestSocketSession:
@@ -115,7 +115,7 @@ class RequestSocketSession:
                 nursery.cancel_scope.cancel()
 
             async def watch() -> None:
-                await end(await self._watch())
+                await end(await self._keep_greeting_current())
 
             nursery.start_soon(watch)
             try:
@@ -125,7 +125,7 @@ class RequestSocketSession:
                 await end(CloseReason(_UNREADABLE, str(error)[:100]))
         await self._socket.close(reason.code, reason.reason)
 
-    async def _watch(self) -> CloseReason:
+    async def _keep_greeting_current(self) -> CloseReason:
         """Send the greeting whenever it changes, until the credentials become invalid or the server shuts down."""
         while True:
             try:
@@ -158,9 +158,9 @@ class RequestSocketSession:
             },
             node=deps.cluster.node_id,
             version=deps.settings.version,
-            servers=sorted(list_member_origins(deps.replica.state, self._scope)),
+            servers=sorted(list_node_origins(deps.replica.state, self._scope)),
             must_enrol=identity.must_enrol,
-            stale=is_cut_off(deps.cluster),
+            stale=is_cut_off_from_leader(deps.cluster),
         )
 
     def _handle_message(self, data: str | bytes, nursery: trio.Nursery) -> None:
@@ -176,7 +176,7 @@ class RequestSocketSession:
         self._running[message.id] = trio.CancelScope()
         nursery.start_soon(self._respond, message)
 
-    async def _respond(self, message: _Message) -> None:
+    async def _respond(self, message: _ClientMessage) -> None:
         with self._running[message.id] as scope:
             try:
                 if len(self._running) > MAX_REQUESTS:
@@ -188,7 +188,7 @@ class RequestSocketSession:
         if scope.cancelled_caught:
             await self._send(encode({"id": message.id, "status": 0}))
 
-    async def _dispatch(self, message: _Message) -> Reply:
+    async def _dispatch(self, message: _ClientMessage) -> Reply:
         """Run one request, and return its reply. Raises ApiError."""
         parts = urlsplit(message.path)
         match = self._services.table.find(message.method, parts.path)
@@ -204,7 +204,7 @@ class RequestSocketSession:
         path = {name: unquote(value) for name, value in variables.items()}
         return await self._dispatcher.dispatch(request, caller, route, path, free=route.reads)
 
-    def _request(self, message: _Message, path: str, query: str) -> Request:
+    def _request(self, message: _ClientMessage, path: str, query: str) -> Request:
         body = b"" if message.body is None else encode(message.body)
         passed_on = {name: value for name, value in message.headers.items() if name in _FORWARDED_HEADERS}
         headers = {**passed_on, "authorization": self._authorization, "content-type": JSON}

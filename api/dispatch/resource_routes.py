@@ -51,9 +51,9 @@ async def list_page(call: Call, noun: ResourceType, context: ReadContext, show: 
     if table is None or table.namespace is None or noun.order is not None or noun.visible is not None:
         return await call.paginate([key for key in noun.keys(state) if noun.shows(context, key)], show)
     request, namespaces = call.read_list_request(), call.reach.namespaces
-    for name in request.list_expected("namespace"):
+    for name in request.list_filter_values("namespace"):
         namespaces = frozenset({name} if namespaces is None else {name} & namespaces)
-    if (found := _find_candidates(state, noun, request, namespaces)) is not None:
+    if (found := _find_keys_by_index(state, noun, request, namespaces)) is not None:
         own = (key for key in found if namespaces is None or find_namespace(state, table.name, key) in namespaces)
         keys: Sequence[str] = noun.sort_keys(state, own)
     else:
@@ -63,17 +63,17 @@ async def list_page(call: Call, noun: ResourceType, context: ReadContext, show: 
     return await call.make_page(keys, show, request.drop_filters("namespace"))
 
 
-def _find_candidates(
+def _find_keys_by_index(
     state: State, noun: ResourceType, request: ListRequest, namespaces: frozenset[str] | None
 ) -> Iterable[str] | None:
     """Use an index to return a superset of the keys that pass the filters, or None if no filter has an index."""
-    for name in request.list_expected("name") if noun.table in NAMED_TABLES else ():
+    for name in request.list_filter_values("name") if noun.table in NAMED_TABLES else ():
         if namespaces is None:
             return list_keys_by_name(state, noun.table, name)
         keys = {name, *(qualified(namespace, name) for namespace in namespaces)}
         return filter(getattr(state, noun.table).__contains__, keys)
     for field, find in noun.finders.items():
-        for value in request.list_expected(field):
+        for value in request.list_filter_values(field):
             if isinstance(value, str):
                 return find(state, value)
     return None

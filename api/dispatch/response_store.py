@@ -14,7 +14,7 @@ import trio
 from api.deps import Deps
 from consensus.commands import StoreResponses
 from consensus.log.errors import ConsensusError
-from consensus.model.origin import StoredResponse, find_unexpired
+from consensus.model.origin import StoredResponse, find_unexpired_record
 from consensus.outcomes import Refusal
 
 log = structlog.get_logger()
@@ -47,8 +47,8 @@ class ResponseStore:
     def find(self, key: str) -> StoredResponse | None:
         """Return the stored response for `key`, or else the claim of a request in progress, or None."""
         now_s = self._deps.now_s()
-        stored = find_unexpired(self._deps.replica.state.responses, key, now_s)
-        own = find_unexpired(self._waiting, key, now_s)
+        stored = find_unexpired_record(self._deps.replica.state.responses, key, now_s)
+        own = find_unexpired_record(self._waiting, key, now_s)
         return own if own is not None and not own.is_claim and (stored is None or stored.is_claim) else stored
 
     def is_released(self, claim: StoredResponse) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from msgspec import Struct
 
-from api.admission.pipeline_runs import authorise_request
+from api.admission.pipeline_runs import authorise_run_request
 from api.auth.authenticator import parse_bearer
 from api.auth.identity import Identity
 from api.auth.rate_limits import EXEMPT_USER_AGENT
@@ -94,7 +94,7 @@ async def serve_socket(
     services = dispatcher.services
     address = caller.address
     dispatcher.require_usable_state()
-    await services.catch_up.prepare_leaderless()
+    await services.catch_up.catch_up_best_effort()
     query = Query(websocket.args.items(multi=True))
     query.refuse_unknown((*route.parameters, NAMESPACE, TOKEN))
     authorization = websocket.headers.get("Authorization")
@@ -103,10 +103,10 @@ async def serve_socket(
         identity = await services.authenticator.identify_bearer(token)
     else:
         identity = await services.authenticator.identify(authorization, address)
-    authorise_request(identity, route.name)
+    authorise_run_request(identity, route.name)
     if websocket.headers.get("User-Agent") == EXEMPT_USER_AGENT:
         # `port-forward` opens a WebSocket for each connection.
-        dispatcher.admit_client(caller, "WebSockets")
+        dispatcher.use_client_rate_limit(caller, "WebSockets")
     else:
         dispatcher.charge(caller, identity, "WebSockets")
     # The audit log gets the path without the query, which may contain the token.

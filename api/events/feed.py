@@ -17,8 +17,8 @@ from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.event import Event, EventType
 from consensus.model.namespace import short
 from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
-from consensus.replica.events import Gap
-from consensus.replica.follow import format_event_id, resume_position
+from consensus.replica.events import EventGap
+from consensus.replica.follow import find_resume_position, format_event_id
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import TABLES
@@ -49,7 +49,7 @@ class EventItem(Struct, frozen=True, omit_defaults=True):
         return _SSE_NAMES[EventType(self.type)] if self.type != GAP else GAP
 
 
-class Filter(Struct, frozen=True):
+class EventFilter(Struct, frozen=True):
     """Selects the events that a client wants. Without `types` and `resources`, all events in the namespaces of `reach`
     match.
 
@@ -63,7 +63,7 @@ class Filter(Struct, frozen=True):
     resources: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, state: State, reach: NamespaceScope, types: Iterable[str], resources: Iterable[str]) -> Filter:
+    def of(cls, state: State, reach: NamespaceScope, types: Iterable[str], resources: Iterable[str]) -> EventFilter:
         """Build a filter from a client's query parameters.
 
         Args:
@@ -108,7 +108,7 @@ class Filter(Struct, frozen=True):
 
 
 def _wanted(selector: FilterNameResolver, resource: str) -> Iterator[str]:
-    """Yield every `Filter.resources` entry that `resource` may mean: a kind, an ID, or a name of any kind."""
+    """Yield every `EventFilter.resources` entry that `resource` may mean: a kind, an ID, or a name of any kind."""
     resource = resource.replace(":", "/", 1)
     yield resource
     kind, slash, reference = resource.partition("/")
@@ -122,7 +122,7 @@ def _wanted(selector: FilterNameResolver, resource: str) -> Iterator[str]:
         yield f"{named}/{namespace or _ANY}/{name}"
 
 
-class Feed:
+class EventFeed:
     """A client's position in the event history.
 
     Args:
@@ -133,11 +133,11 @@ class Feed:
         InvalidRequest: `since` is not an event ID.
     """
 
-    def __init__(self, fsm: StateMachine, *, since: str | None, wanted: Filter, remembered: bool = False) -> None:
+    def __init__(self, fsm: StateMachine, *, since: str | None, wanted: EventFilter, remembered: bool = False) -> None:
         self._fsm = fsm
         self._wanted = wanted
         try:
-            self._position = fsm.events.before_oldest if remembered else resume_position(fsm, since)
+            self._position = fsm.events.before_oldest if remembered else find_resume_position(fsm, since)
         except ValueError as error:
             raise InvalidRequest(f"parameter 'since': {error}") from None
         self.live = False
@@ -159,8 +159,8 @@ class Feed:
         """Like `ready`, but return the events unconverted. A gap in the history is returned as a single EventItem."""
         while True:
             news = self._fsm.events.read_after(self._position)
-            if isinstance(news, Gap):
-                return self._gap(news)
+            if isinstance(news, EventGap):
+                return self._skip_gap(news)
             if not news:
                 self.live = True
                 return []
@@ -177,7 +177,7 @@ class Feed:
     def item(self, event: Event) -> EventItem:
         return EventItem(event.type.value, event.data, format_event_id(self._fsm, event.position))
 
-    def _gap(self, gap: Gap) -> EventItem:
+    def _skip_gap(self, gap: EventGap) -> EventItem:
         self._position = gap.until
         return EventItem(
             GAP,
@@ -190,15 +190,15 @@ class Feed:
         )
 
 
-async def remembered(fsm: StateMachine, wanted: Filter, *, since: str | None, limit: int) -> list[EventItem]:
+async def remembered(fsm: StateMachine, wanted: EventFilter, *, since: str | None, limit: int) -> list[EventItem]:
     """Return the newest `limit` stored events, or the first `limit` after `since`. Raises InvalidRequest."""
     events = await list_all_stored_events(fsm, wanted, since=since)
     return events[:limit] if since is not None else events[-limit:]
 
 
-async def list_all_stored_events(fsm: StateMachine, wanted: Filter, *, since: str | None) -> list[EventItem]:
+async def list_all_stored_events(fsm: StateMachine, wanted: EventFilter, *, since: str | None) -> list[EventItem]:
     """Return all matching events that the node still stores, oldest first. Raises InvalidRequest."""
-    feed = Feed(fsm, since=since, wanted=wanted, remembered=since is None)
+    feed = EventFeed(fsm, since=since, wanted=wanted, remembered=since is None)
     events: list[EventItem] = []
     while ready := feed.ready():
         events += ready

@@ -18,7 +18,7 @@ _TEXT_WHOLE = 0x81
 _MAX_SHORT, _MAX_MEDIUM = 125, 0xFFFF
 
 
-def text_frame(payload: bytes) -> bytes:
+def encode_text_frame(payload: bytes) -> bytes:
     """Encode a text message as a single uncompressed WebSocket frame (RFC 6455, 5.2)."""
     size = len(payload)
     if size <= _MAX_SHORT:
@@ -52,7 +52,7 @@ class FrameCache:
     def of(self, event: Event, convert: Callable[[Event], EventItem]) -> bytes:
         frame = self._frames.get(event.position)
         if frame is None:
-            frame = self._frames[event.position] = text_frame(encode(convert(event)))
+            frame = self._frames[event.position] = encode_text_frame(encode(convert(event)))
             self._size += len(frame)
             while self._size > MAX_CACHE_BYTES and len(self._frames) > 1:
                 self._size -= len(self._frames.pop(next(iter(self._frames))))

@@ -11,9 +11,9 @@ from types import TracebackType
 import trio
 
 from api.deps import ClusterView
-from api.events.feed import GAP, EventItem, Feed
+from api.events.feed import GAP, EventFeed, EventItem
 from api.http.closing import ShutdownSignal
-from api.http.liveness import compute_next_check_s, is_cut_off
+from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
 from api.http.responses import encode
 
 
@@ -27,7 +27,7 @@ class EventBody:
 
     def __init__(
         self,
-        feed: Feed,
+        feed: EventFeed,
         closing: ShutdownSignal,
         cluster: ClusterView,
         *,
@@ -60,35 +60,35 @@ class EventBody:
         if not self._greeted:
             # The first chunk sends the headers, and gives the client a position to resume from.
             self._greeted = True
-            return self._position()
+            return self._encode_position()
         # Entries whose events are filtered out wake the loop, and must not postpone the heartbeat.
         heartbeat_at_s = trio.current_time() + self._heartbeat_s
         while True:
-            if is_cut_off(self._cluster):
-                return self._closing_comment("no leader")
+            if is_cut_off_from_leader(self._cluster):
+                return self._end_with_comment("no leader")
             if trio.current_time() - self._checked_s >= self._heartbeat_s:
                 self._checked_s = trio.current_time()
                 if not self._still_allowed():
-                    return self._closing_comment("your credentials are no longer valid")
+                    return self._end_with_comment("your credentials are no longer valid")
             was_live = self._feed.live
             ready = self._feed.ready()
             if ready:
                 if was_live and ready[0].type == GAP:
-                    return self._closing_comment("too slow")
+                    return self._end_with_comment("too slow")
                 return b"".join(map(_frame, ready))
             left_s = heartbeat_at_s - trio.current_time()
             if left_s <= 0:
-                return b": heartbeat\n" + self._position()
+                return b": heartbeat\n" + self._encode_position()
             with self._closing.wait_scope(min(left_s, compute_next_check_s(self._cluster))):
                 await self._feed.more()
             if self._closing.closed:
-                return self._closing_comment("going away")
+                return self._end_with_comment("going away")
 
-    def _position(self) -> bytes:
+    def _encode_position(self) -> bytes:
         """Return a message with only an ID. Browsers fire no event for it, but resume from it (WHATWG HTML, 9.2.6)."""
         return f"id: {self._feed.last_id}\n\n".encode()
 
-    def _closing_comment(self, reason: str) -> bytes:
+    def _end_with_comment(self, reason: str) -> bytes:
         self._last_words = f": closed, {reason}; resume with Last-Event-ID\n\n".encode()
         return self._last_words
 

@@ -14,10 +14,10 @@ import trio
 from msgspec import Struct
 
 from api.deps import ClusterView
-from api.events.feed import EventItem, Feed
+from api.events.feed import EventFeed, EventItem
 from api.events.frames import FrameCache, batch_frames
 from api.http.closing import ShutdownSignal
-from api.http.liveness import compute_next_check_s, is_cut_off
+from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
 from api.http.responses import encode
 from consensus.model.event import Event
 
@@ -46,7 +46,7 @@ NO_LEADER = CloseReason(4503, "this node has no leader; resume at another node")
 
 async def run(
     socket: Socket,
-    feed: Feed,
+    feed: EventFeed,
     closing: ShutdownSignal,
     cluster: ClusterView,
     *,
@@ -61,7 +61,7 @@ async def run(
     If `frames` and `send_raw` (which writes encoded frames to the connection) are given, all clients share the encoded
     events, and several events are sent per write.
     """
-    sender = _Sender(socket, feed, frames, send_raw)
+    sender = _EventSender(socket, feed, frames, send_raw)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_discard_incoming, socket)
         reason = await _send(sender, feed, closing, cluster, heartbeat_s, still_allowed)
@@ -75,10 +75,10 @@ async def _discard_incoming(socket: Socket) -> None:
         await socket.receive()
 
 
-class _Sender:
+class _EventSender:
     """Sends events as shared pre-encoded frames if the server supports that, and otherwise as single messages."""
 
-    def __init__(self, socket: Socket, feed: Feed, frames: FrameCache | None, send_raw: SendRaw | None) -> None:
+    def __init__(self, socket: Socket, feed: EventFeed, frames: FrameCache | None, send_raw: SendRaw | None) -> None:
         self._socket = socket
         self._feed = feed
         self._frames = frames
@@ -100,8 +100,8 @@ class _Sender:
 
 
 async def _send(
-    sender: _Sender,
-    feed: Feed,
+    sender: _EventSender,
+    feed: EventFeed,
     closing: ShutdownSignal,
     cluster: ClusterView,
     heartbeat_s: float,
@@ -109,7 +109,7 @@ async def _send(
 ) -> CloseReason:
     checked_s = trio.current_time()
     while True:
-        if is_cut_off(cluster):
+        if is_cut_off_from_leader(cluster):
             return NO_LEADER
         was_live = feed.live
         ready = feed.take()

@@ -16,7 +16,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from api.formats.push_hooks import unwrap_form
+from api.formats.push_hooks import extract_json_payload
 from consensus.model.pipeline_run import is_commit_id
 from consensus.model.preview import MAX_PULL_REQUEST_NUMBER, PullRequest
 
@@ -98,14 +98,14 @@ class _Payload(Struct, frozen=True):
 
 def parse_pull_request(headers: Mapping[str, str], body: bytes) -> PullRequest | None:
     """Return the pull request that a webhook describes, or None for any other event. Raises ValueError."""
-    body = unwrap_form(headers, body)
+    body = extract_json_payload(headers, body)
     payload = msgspec.json.decode(body, type=_Payload)
     if payload.object_kind == "merge_request":
-        request = _read_gitlab(msgspec.json.decode(body, type=_GitLabEvent).object_attributes)
+        request = _convert_gitlab_request(msgspec.json.decode(body, type=_GitLabEvent).object_attributes)
     elif payload.pull_request is None or payload.comment or payload.review or payload.thread:
         return None
     else:
-        request = _read_github(msgspec.json.decode(body, type=_GitHubEvent).pull_request)
+        request = _convert_github_request(msgspec.json.decode(body, type=_GitHubEvent).pull_request)
     # A closed or merged request counts even if its branch is gone.
     if request is None or (request.state == "open" and not request.commit):
         return None
@@ -115,7 +115,7 @@ def parse_pull_request(headers: Mapping[str, str], body: bytes) -> PullRequest |
     return request
 
 
-def _read_github(given: _PullRequest) -> PullRequest:
+def _convert_github_request(given: _PullRequest) -> PullRequest:
     head, base = given.head, given.base
     times = {"updated_at": given.updated_at, "closed_at": given.closed_at, "merged_at": given.merged_at}
     return PullRequest(
@@ -130,7 +130,7 @@ def _read_github(given: _PullRequest) -> PullRequest:
     )
 
 
-def _read_gitlab(given: _MergeRequest) -> PullRequest | None:
+def _convert_gitlab_request(given: _MergeRequest) -> PullRequest | None:
     if given.state not in _GITLAB_STATES:
         return None
     return PullRequest(

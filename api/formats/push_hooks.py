@@ -16,7 +16,7 @@ from urllib.parse import parse_qs
 import msgspec
 from msgspec import Struct
 
-from consensus.encoding.signature import sign_hex, sign_standard
+from consensus.encoding.signature import sign_github_webhook, sign_standard_webhook
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 
@@ -102,11 +102,11 @@ class Push(Struct, frozen=True):
     may_be_forced: bool = False
     before: str = ""
 
-    def may_drop_files(self, pipeline: Pipeline) -> bool:
+    def may_drop_watched_changes(self, pipeline: Pipeline) -> bool:
         """Return whether a possible force push may affect the pipeline's watched paths by dropping earlier commits."""
         return self.may_be_forced and self.branch == pipeline.spec.branch and bool(pipeline.triggers.paths)
 
-    def find_obstacle(self, pipeline: Pipeline) -> str:
+    def explain_not_triggering(self, pipeline: Pipeline) -> str:
         """Return why this push triggers no run of `pipeline`, or "" if it does. Slow with thousands of files."""
         spec, triggers, tag = pipeline.spec, pipeline.triggers, self.commit.tag
         if triggers.tags:
@@ -130,25 +130,25 @@ def is_authentic(headers: Mapping[str, str], body: bytes, secret: str, now_s: fl
     """
     if "webhook-signature" in headers:
         return _has_standard_signature(headers, body, bytes.fromhex(secret), now_s)
-    digest = sign_hex(secret, body)
+    digest = sign_github_webhook(secret, body)
     if "x-hub-signature-256" in headers:
-        return _is_same(headers["x-hub-signature-256"], f"sha256={digest}")
+        return _equals_constant_time(headers["x-hub-signature-256"], f"sha256={digest}")
     for name in _HEX_SIGNATURES:
         if name in headers:
-            return _is_same(headers[name], digest)
-    return _is_same(headers.get("x-gitlab-token", ""), secret)
+            return _equals_constant_time(headers[name], digest)
+    return _equals_constant_time(headers.get("x-gitlab-token", ""), secret)
 
 
 def _has_standard_signature(headers: Mapping[str, str], body: bytes, key: bytes, now_s: float) -> bool:
     sent_at = headers.get("webhook-timestamp", "")
     if not sent_at.isdecimal() or len(sent_at) > _MAX_TIMESTAMP_LENGTH or abs(now_s - int(sent_at)) > _TOLERANCE_S:
         return False
-    expected = sign_standard(key, headers.get("webhook-id", ""), sent_at, body)
+    expected = sign_standard_webhook(key, headers.get("webhook-id", ""), sent_at, body)
     # The header has several signatures while a token is being rotated.
-    return any(_is_same(given, expected) for given in headers["webhook-signature"].split())
+    return any(_equals_constant_time(given, expected) for given in headers["webhook-signature"].split())
 
 
-def _is_same(given: str, expected: str) -> bool:
+def _equals_constant_time(given: str, expected: str) -> bool:
     return hmac.compare_digest(given.encode(errors="replace"), expected.encode())
 
 
@@ -157,7 +157,7 @@ def get_delivery_id(headers: Mapping[str, str]) -> str:
     return next((headers[name][:_MAX_ID_LENGTH] for name in _DELIVERIES if name in headers), "")
 
 
-def unwrap_form(headers: Mapping[str, str], body: bytes) -> bytes:
+def extract_json_payload(headers: Mapping[str, str], body: bytes) -> bytes:
     """Return the event's JSON, extracting it from a form field if it was sent form-encoded."""
     if headers.get("content-type", "").startswith("application/x-www-form-urlencoded"):
         return parse_qs(body.decode(errors="replace")).get("payload", [""])[0].encode()
@@ -166,7 +166,7 @@ def unwrap_form(headers: Mapping[str, str], body: bytes) -> bytes:
 
 def parse_push(headers: Mapping[str, str], body: bytes) -> Push | None:
     """Parse the push of a commit or a tag. Return None for other events and for deletions. Raises ValueError."""
-    payload = msgspec.json.decode(unwrap_form(headers, body), type=_Payload)
+    payload = msgspec.json.decode(extract_json_payload(headers, body), type=_Payload)
     if not payload.ref.startswith((_BRANCH, _TAG)) or not payload.after.strip("0"):
         return None
     tag = payload.ref.removeprefix(_TAG) if payload.ref.startswith(_TAG) else ""

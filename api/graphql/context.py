@@ -20,7 +20,7 @@ from consensus.store.state import State
 from runtime.container_access import ContainerStats
 
 
-class FrozenCluster:
+class ClusterViewSnapshot:
     """A snapshot of the ClusterView from the start of the query, which worker threads can safely read."""
 
     def __init__(self, deps: Deps) -> None:
@@ -77,7 +77,7 @@ class QueryContext(ReadContext):
 
     def __init__(self, deps: Deps, identity: Identity) -> None:
         super().__init__(deps, identity)
-        self.cluster = FrozenCluster(deps)
+        self.cluster = ClusterViewSnapshot(deps)
         self.stats: dict[str, ContainerStats | None] = {}
         self.wanted_stats: dict[str, None] = {}
         self.events: dict[EventQuery, list[EventItem] | InvalidRequest] = {}
@@ -103,7 +103,7 @@ def get_context(info: Info) -> QueryContext:
 
 
 @contextmanager
-def api_errors() -> Iterator[None]:
+def convert_api_errors() -> Iterator[None]:
     """Convert an ApiError in the block to a GraphQLError with the same message and code."""
     try:
         yield

@@ -22,7 +22,7 @@ from msgspec import Struct, field
 
 from api.auth.identity import Identity
 from api.deps import Deps
-from api.events.feed import Filter, remembered
+from api.events.feed import EventFilter, remembered
 from api.graphql import limits
 from api.graphql.context import QueryContext
 from api.graphql.schema import schema
@@ -58,7 +58,7 @@ class PreparedRequest(Struct, frozen=True):
     cost: int
 
     @property
-    def subscribes(self) -> bool:
+    def is_subscription(self) -> bool:
         return self.operation.operation is OperationType.SUBSCRIPTION
 
 
@@ -74,7 +74,7 @@ class AnswerTooLarge(GraphQLError):
     """Execution was aborted because the response exceeded a limit. This is then the result's only error."""
 
 
-def prepare(request: Request) -> PreparedRequest:
+def parse_and_validate(request: Request) -> PreparedRequest:
     """Parse and validate a request. Raises Rejected."""
     try:
         document = parse(request.query, max_tokens=limits.MAX_TOKENS)
@@ -155,7 +155,7 @@ async def _fetch_events(context: QueryContext, deps: Deps) -> None:
         try:
             context.events[query] = await remembered(
                 deps.replica,
-                Filter.of(context.state, context.identity.reach(VIEW_EVENTS), query.types, query.resources),
+                EventFilter.of(context.state, context.identity.reach(VIEW_EVENTS), query.types, query.resources),
                 since=query.since,
                 limit=query.limit,
             )

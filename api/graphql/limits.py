@@ -73,32 +73,32 @@ class _CostEstimator:
         self._variables = variables
         self._weighed: dict[str, tuple[int, int]] = {}
 
-    def weigh(self, selection: SelectionSetNode | None) -> tuple[int, int]:
+    def measure_selection(self, selection: SelectionSetNode | None) -> tuple[int, int]:
         """Return the depth and cost of a selection. Validation has already rejected fragment cycles."""
         depth = cost = 0
         for node in () if selection is None else selection.selections:
             if isinstance(node, FieldNode):
-                its_depth, its_cost = self._field(node)
+                its_depth, its_cost = self._measure_field(node)
             elif isinstance(node, InlineFragmentNode):
-                its_depth, its_cost = self.weigh(node.selection_set)
+                its_depth, its_cost = self.measure_selection(node.selection_set)
             elif isinstance(node, FragmentSpreadNode):
-                its_depth, its_cost = self._fragment(node.name.value)
+                its_depth, its_cost = self._measure_fragment(node.name.value)
             else:
                 continue
             depth, cost = max(depth, its_depth), cost + its_cost
         return depth, cost
 
-    def _fragment(self, name: str) -> tuple[int, int]:
+    def _measure_fragment(self, name: str) -> tuple[int, int]:
         if name not in self._weighed:
-            self._weighed[name] = self.weigh(self._fragments[name].selection_set)
+            self._weighed[name] = self.measure_selection(self._fragments[name].selection_set)
         return self._weighed[name]
 
-    def _field(self, node: FieldNode) -> tuple[int, int]:
+    def _measure_field(self, node: FieldNode) -> tuple[int, int]:
         name = node.name.value
         if name.startswith("__"):
             # Introspection queries are deep, but the schema that they read is small and fixed.
             return 1, 1
-        depth, cost = self.weigh(node.selection_set)
+        depth, cost = self.measure_selection(node.selection_set)
         return depth + 1, 1 + cost * (self._limit(node) if name in _LISTS else 1)
 
     def _limit(self, node: FieldNode) -> int:
@@ -120,7 +120,7 @@ def check(document: DocumentNode, operation: OperationDefinitionNode, variables:
     Raises:
         GraphQLError: the operation is too deep or too expensive.
     """
-    depth, cost = _CostEstimator(document, variables).weigh(operation.selection_set)
+    depth, cost = _CostEstimator(document, variables).measure_selection(operation.selection_set)
     if depth > MAX_DEPTH:
         raise GraphQLError(f"the query is {depth} levels deep; at most {MAX_DEPTH} are allowed")
     if cost > MAX_COST:

@@ -9,7 +9,7 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest
-from api.http.responses import JSON, Raw, encode
+from api.http.responses import JSON, RawResponse, encode
 from api.resources.route import Route
 from consensus.authorization.access import Access
 
@@ -39,20 +39,20 @@ class GraphQLAnswer(Struct, frozen=True):
     data: dict[str, Any] | None
 
 
-async def graphql(call: Call) -> Raw:
+async def graphql(call: Call) -> RawResponse:
     """Execute a GraphQL query."""
-    from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, prepare
+    from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, parse_and_validate
 
     body = await call.decode_body(GraphQLBody)
     try:
-        prepared = prepare(Request(body.query, body.variables, body.operationName))
-        if prepared.subscribes:
+        prepared = parse_and_validate(Request(body.query, body.variables, body.operationName))
+        if prepared.is_subscription:
             raise InvalidRequest("subscriptions need a WebSocket at this path (protocol graphql-transport-ws)")
     except Rejected as rejected:
-        return Raw(encode({"errors": [error.formatted for error in rejected.errors]}), JSON, status=400)
+        return RawResponse(encode({"errors": [error.formatted for error in rejected.errors]}), JSON, status=400)
     result = await execute(prepared, call.deps, call.identity)
     is_refused = any(isinstance(error, AnswerTooLarge) for error in result.errors or ())
-    return Raw(encode(result.formatted), JSON, status=400 if is_refused else 200)
+    return RawResponse(encode(result.formatted), JSON, status=400 if is_refused else 200)
 
 
 async def graphql_socket(call: SocketCall) -> None:

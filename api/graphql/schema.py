@@ -18,12 +18,12 @@ from graphql import (
 )
 
 from api.graphql import singletons
-from api.graphql.context import Info, QueryContext, api_errors, get_context
+from api.graphql.context import Info, QueryContext, convert_api_errors, get_context
 from api.graphql.types import Json, Long, TypeRegistry
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.resources import listing as lists
-from api.resources.listing import map_fields
+from api.resources.listing import map_filterable_fields
 from api.resources.names import FilterNameResolver, NameResolver
 from api.resources.resource_type import ResourceType
 from api.routes.apps import APP
@@ -39,16 +39,16 @@ from api.routes.secrets import SECRET
 from api.routes.services import SERVICE
 from api.routes.stacks import STACK
 from api.routes.volumes import VOLUME
-from api.views.deployment import DeploymentProgress, RevisionItem, deployment_progress, revision_item
+from api.views.deployment import DeploymentProgress, RevisionItem, make_deployment_progress, make_revision_item
 from api.views.preview import PreviewItem, describe_preview
-from api.views.stack_deploy import StackDeployItem, deploy_item
-from api.views.stack_history import StackHistoryEntry, describe_entry
-from api.views.versions import VersionItem, version_items
+from api.views.stack_deploy import StackDeployItem, make_stack_deploy_item
+from api.views.stack_history import StackHistoryEntry, describe_history_entry
+from api.views.versions import VersionItem, list_version_items
 from consensus.encoding.timestamp import format_utc
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.queries.stacks.previews import list_previews
 from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_history import list_entries
+from consensus.queries.stacks.stack_history import list_history_entries
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -64,7 +64,7 @@ _STATS = {
 Keys = Callable[[State, str], Iterable[str]]
 
 
-class Row:
+class ResourceRow:
     """One resource in a query result. Its detail view is computed only if the query selects a field from it."""
 
     __slots__ = ("_detail", "context", "item", "key", "noun")
@@ -85,12 +85,14 @@ _DETAIL_VIEW_FIELDS = frozenset({"endpoints", "strategy"})
 """Fields that exist in both the list view and the detail view, but are more complete in the detail view."""
 
 
-def _arguments(noun: ResourceType) -> dict[str, GraphQLArgument]:
+def _make_list_arguments(noun: ResourceType) -> dict[str, GraphQLArgument]:
     """Return the arguments of a list field, which are the REST filters.
 
     GraphQL names cannot contain dots, so nested fields are available only through aliases.
     """
-    names = {name for name, found in map_fields(noun.listing.item).items() if not found.open and "." not in name}
+    names = {
+        name for name, found in map_filterable_fields(noun.listing.item).items() if not found.open and "." not in name
+    }
     return {
         **{name: GraphQLArgument(GraphQLString) for name in sorted({*names, *noun.listing.aliases})},
         "limit": GraphQLArgument(GraphQLInt),
@@ -100,37 +102,39 @@ def _arguments(noun: ResourceType) -> dict[str, GraphQLArgument]:
     }
 
 
-def _rows(context: QueryContext, noun: ResourceType, keys: Iterable[str], arguments: dict[str, Any]) -> list[Row]:
+def _rows(
+    context: QueryContext, noun: ResourceType, keys: Iterable[str], arguments: dict[str, Any]
+) -> list[ResourceRow]:
     """Filter, sort and paginate the resources in `keys` according to `arguments`. Raises GraphQLError."""
-    with api_errors():
+    with convert_api_errors():
         visible = noun.filter_visible(context, keys)
         query = Query((name, str(value)) for name, value in arguments.items() if value is not None)
         selector = FilterNameResolver(context.state, context.identity.reach(noun.need), query.text(NAMESPACE.name))
         request = lists.read(query, noun.listing, selector)
     if request.is_unfiltered_and_unsorted:
         chosen = request.select_page(visible)
-        return [Row(context, noun, key, noun.item(context, key)) for key in chosen]
+        return [ResourceRow(context, noun, key, noun.item(context, key)) for key in chosen]
     # Items do not contain their key, so it is looked up by the item's identity after sorting.
     items = [(key, noun.item(context, key)) for key in visible]
     keys_by_item = {id(item): key for key, item in items}
     ordered = lists.sort_items([item for _, item in items if request.wants(item)], request)
     page = ordered[request.offset : request.offset + request.limit]
-    return [Row(context, noun, keys_by_item[id(item)], item) for item in page]
+    return [ResourceRow(context, noun, keys_by_item[id(item)], item) for item in page]
 
 
-def _row(context: QueryContext, noun: ResourceType, key: str) -> Row | None:
+def _find_visible_row(context: QueryContext, noun: ResourceType, key: str) -> ResourceRow | None:
     """Return the resource `key`, or None if it does not exist or the client may not see it. Raises GraphQLError."""
-    with api_errors():
+    with convert_api_errors():
         context.identity.authorise(noun.need)
         if not (noun.exists(context.state, key) and noun.shows(context, key) and noun.filter_visible(context, [key])):
             return None
-    return Row(context, noun, key, noun.item(context, key))
+    return ResourceRow(context, noun, key, noun.item(context, key))
 
 
 class _SchemaBuilder:
     def __init__(self) -> None:
         self.types = TypeRegistry()
-        self.event = singletons.event_type()
+        self.event = singletons.make_event_type()
         self.objects = {noun.name: GraphQLObjectType(noun.name, self._build_fields(noun)) for noun in RESOURCE_TYPES}
 
     def _build_fields(self, noun: ResourceType) -> Callable[[], dict[str, GraphQLField]]:
@@ -143,11 +147,11 @@ class _SchemaBuilder:
                 made[name] = GraphQLField(GraphQLNonNull(Json) if is_required else Json, resolve=made[name].resolve)
             for name, renamed in noun.strings.items():
                 made[renamed] = made.pop(name)
-            return made | self._links(noun)
+            return made | self._make_link_fields(noun)
 
         return fields
 
-    def _links(self, noun: ResourceType) -> dict[str, GraphQLField]:
+    def _make_link_fields(self, noun: ResourceType) -> dict[str, GraphQLField]:
         """Return the fields that link a resource type to related resource types."""
         if noun is CONTAINER:
             return {
@@ -163,14 +167,14 @@ class _SchemaBuilder:
                 ),
                 "service": self._make_single_link(SERVICE, lambda state, key: [state.apps[key].service_name]),
                 "services": self._make_list_link(SERVICE, lambda state, key: list(state.apps[key].service_names)),
-                "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_resolve_history),
+                "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_resolve_app_history),
                 "deployments": self._make_list_link(DEPLOYMENT, _deployments_of_app),
             }
         if noun is STACK:
             return {
                 "previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_resolve_previews),
                 "deploys": GraphQLField(self.types.of(list[StackDeployItem]), resolve=_resolve_deploys),
-                "history": GraphQLField(self.types.of(list[StackHistoryEntry]), resolve=_stack_history),
+                "history": GraphQLField(self.types.of(list[StackHistoryEntry]), resolve=_resolve_stack_history),
             }
         if noun is NODE:
             return {
@@ -191,7 +195,7 @@ class _SchemaBuilder:
                 "containers": self._make_list_link(
                     CONTAINER, lambda state, key: [task.id for task in state.list_volume_users(key)]
                 ),
-                "snapshots": self._make_list_link(VOLUME, _snapshots),
+                "snapshots": self._make_list_link(VOLUME, _snapshots_of_volume),
                 "backup_schedules": self._make_list_link(BACKUP_SCHEDULE, _backup_schedules_of_volume),
             }
         if noun is BACKUP_SCHEDULE:
@@ -230,30 +234,32 @@ class _SchemaBuilder:
         return {}
 
     def _make_single_link(self, noun: ResourceType, keys: Keys) -> GraphQLField:
-        def resolve(row: Row, info: Info) -> Row | None:
+        def resolve(row: ResourceRow, info: Info) -> ResourceRow | None:
             context = get_context(info)
             (key,) = keys(context.state, row.key)
-            return _row(context, noun, key)
+            return _find_visible_row(context, noun, key)
 
         return GraphQLField(self.objects[noun.name], resolve=resolve)
 
     def _make_list_link(self, noun: ResourceType, keys: Keys) -> GraphQLField:
-        def resolve(row: Row, info: Info, **arguments: Any) -> list[Row]:
+        def resolve(row: ResourceRow, info: Info, **arguments: Any) -> list[ResourceRow]:
             context = get_context(info)
             return _rows(context, noun, keys(context.state, row.key), arguments)
 
-        return GraphQLField(self._list(noun), args=_arguments(noun), resolve=resolve)
+        return GraphQLField(self._make_list_type(noun), args=_make_list_arguments(noun), resolve=resolve)
 
-    def _list(self, noun: ResourceType) -> GraphQLNonNull[Any]:
+    def _make_list_type(self, noun: ResourceType) -> GraphQLNonNull[Any]:
         return GraphQLNonNull(GraphQLList(GraphQLNonNull(self.objects[noun.name])))
 
     def _metrics_type(self) -> GraphQLObjectType:
         return self.types.struct(StatsAnswer)
 
     def query(self) -> GraphQLObjectType:
-        fields = singletons.query_fields(self.types, self.event)
+        fields = singletons.make_query_fields(self.types, self.event)
         for noun in RESOURCE_TYPES:
-            fields[noun.plural] = GraphQLField(self._list(noun), args=_arguments(noun), resolve=_list_resolver(noun))
+            fields[noun.plural] = GraphQLField(
+                self._make_list_type(noun), args=_make_list_arguments(noun), resolve=_make_list_resolver(noun)
+            )
             fields[noun.single] = GraphQLField(
                 self.objects[noun.name],
                 args={
@@ -261,31 +267,31 @@ class _SchemaBuilder:
                         GraphQLNonNull(GraphQLString), description="the id or the name, such as web or shop/web"
                     )
                 },
-                resolve=_single_resolver(noun),
+                resolve=_make_single_resolver(noun),
             )
         return GraphQLObjectType("Query", fields)
 
 
-def _list_resolver(noun: ResourceType) -> Callable[..., list[Row]]:
-    def resolve(root: Any, info: Info, **arguments: Any) -> list[Row]:
+def _make_list_resolver(noun: ResourceType) -> Callable[..., list[ResourceRow]]:
+    def resolve(root: Any, info: Info, **arguments: Any) -> list[ResourceRow]:
         context = get_context(info)
         return _rows(context, noun, noun.keys(context.state), arguments)
 
     return resolve
 
 
-def _single_resolver(noun: ResourceType) -> Callable[..., Row | None]:
-    def resolve(root: Any, info: Info, *, id: str) -> Row | None:
+def _make_single_resolver(noun: ResourceType) -> Callable[..., ResourceRow | None]:
+    def resolve(root: Any, info: Info, *, id: str) -> ResourceRow | None:
         context, key = get_context(info), id
         if noun.table in NAMED_TABLES:
-            with api_errors():
+            with convert_api_errors():
                 key = NameResolver(context.identity, noun.need).find(context.state, noun.table, id) or ""
-        return _row(context, noun, key)
+        return _find_visible_row(context, noun, key)
 
     return resolve
 
 
-def _resolve_metrics(row: Row, info: Info) -> StatsAnswer | None:
+def _resolve_metrics(row: ResourceRow, info: Info) -> StatsAnswer | None:
     """Resolve a container's metrics, or null if it is not running or its node does not respond."""
     context = get_context(info)
     if row.key not in context.stats:
@@ -298,46 +304,48 @@ def _resolve_metrics(row: Row, info: Info) -> StatsAnswer | None:
     return StatsAnswer(**values, timestamp=format_utc(stats.timestamp_s))
 
 
-def _resolve_progress(row: Row, info: Info) -> DeploymentProgress:
+def _resolve_progress(row: ResourceRow, info: Info) -> DeploymentProgress:
     context = get_context(info)
-    return deployment_progress(context.state, context.state.deployments[row.key], context.now_s)
+    return make_deployment_progress(context.state, context.state.deployments[row.key], context.now_s)
 
 
-def _resolve_history(row: Row, info: Info) -> list[RevisionItem]:
+def _resolve_app_history(row: ResourceRow, info: Info) -> list[RevisionItem]:
     context = get_context(info)
     app = context.state.apps[row.key]
-    return [APP.hide_values(context, row.key, revision_item(context.state, app, entry)) for entry in app.history[::-1]]
+    return [
+        APP.hide_values(context, row.key, make_revision_item(context.state, app, entry)) for entry in app.history[::-1]
+    ]
 
 
-def _resolve_previews(row: Row, info: Info) -> list[PreviewItem]:
+def _resolve_previews(row: ResourceRow, info: Info) -> list[PreviewItem]:
     state = get_context(info).state
     return [describe_preview(state, preview) for preview in list_previews(state, row.key)]
 
 
-def _resolve_deploys(row: Row, info: Info) -> list[StackDeployItem]:
+def _resolve_deploys(row: ResourceRow, info: Info) -> list[StackDeployItem]:
     context = get_context(info)
     rows = list_deploys(context.state, row.key)[::-1]
-    return [deploy_item(context.state, each, context.now_s, context.deploy_watch_s) for each in rows]
+    return [make_stack_deploy_item(context.state, each, context.now_s, context.deploy_watch_s) for each in rows]
 
 
-def _stack_history(row: Row, info: Info) -> list[StackHistoryEntry]:
+def _resolve_stack_history(row: ResourceRow, info: Info) -> list[StackHistoryEntry]:
     context = get_context(info)
-    entries = list_entries(context.state, row.key)[::-1]
-    return [describe_entry(context.state, each, context.now_s, context.deploy_watch_s) for each in entries]
+    entries = list_history_entries(context.state, row.key)[::-1]
+    return [describe_history_entry(context.state, each, context.now_s, context.deploy_watch_s) for each in entries]
 
 
-def _resolve_versions(row: Row, info: Info) -> list[VersionItem]:
+def _resolve_versions(row: ResourceRow, info: Info) -> list[VersionItem]:
     state, table = get_context(info).state, row.noun.table
-    return version_items(state, table, getattr(state, table)[row.key])
+    return list_version_items(state, table, getattr(state, table)[row.key])
 
 
-def _resolve_content(row: Row, info: Info, *, version: int | None = None) -> ContentAnswer:
+def _resolve_content(row: ResourceRow, info: Info, *, version: int | None = None) -> ContentAnswer:
     state = get_context(info).state
-    with api_errors():
+    with convert_api_errors():
         return get_content(state, state.config_files[row.key], version)
 
 
-def _snapshots(state: State, key: str) -> list[str]:
+def _snapshots_of_volume(state: State, key: str) -> list[str]:
     return [name for name in state.find(lookups.VOLUMES_BY_SOURCE, key) if state.volumes[name].snapshot]
 
 
@@ -367,4 +375,6 @@ def _deployments_of_app(state: State, key: str) -> list[str]:
 def schema() -> GraphQLSchema:
     """Return the schema. It is slow to build, so it is built on the first query and cached."""
     builder = _SchemaBuilder()
-    return GraphQLSchema(builder.query(), subscription=singletons.subscription(builder.event), types=[Long, Json])
+    return GraphQLSchema(
+        builder.query(), subscription=singletons.make_subscription_type(builder.event), types=[Long, Json]
+    )

@@ -15,17 +15,17 @@ from graphql import (
 )
 
 from api.events.feed import EventItem
-from api.graphql.context import EventQuery, Info, api_errors, get_context
+from api.graphql.context import EventQuery, Info, convert_api_errors, get_context
 from api.graphql.types import Json, TypeRegistry
 from api.http.errors import ApiError, InvalidRequest
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.resources.node_names import resolve_node
 from api.routes.cluster import ClusterAnswer
-from api.routes.health import HEALTH_COUNT_NEED, HealthAnswer, describe_health
+from api.routes.health import HEALTH_COUNT_PERMISSION, HealthAnswer, describe_health
 from api.routes.images import ImageItem
 from api.views.health_counts import HealthCounts
 from api.views.node import VIEW_CONTAINERS
-from api.views.overlay import OverlayView, overlay_view
+from api.views.overlay import OverlayView, make_overlay_view
 from api.views.reboot import RebootState, make_reboot_state
 from consensus.authorization.access import Access, RequiredPermission
 
@@ -41,7 +41,7 @@ _EVENT_ARGUMENTS = {
 }
 
 
-def event_type() -> GraphQLObjectType:
+def make_event_type() -> GraphQLObjectType:
     return GraphQLObjectType(
         "Event",
         {
@@ -52,7 +52,7 @@ def event_type() -> GraphQLObjectType:
     )
 
 
-def query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str, GraphQLField]:
+def make_query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str, GraphQLField]:
     events = GraphQLField(
         GraphQLNonNull(GraphQLList(GraphQLNonNull(event))),
         args={**_EVENT_ARGUMENTS, "limit": GraphQLArgument(GraphQLInt)},
@@ -69,19 +69,19 @@ def query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str, Gra
         "cluster": GraphQLField(types.struct(ClusterAnswer), resolve=_resolve_cluster),
         "health": GraphQLField(GraphQLNonNull(types.struct(HealthAnswer, "ClusterHealth")), resolve=_resolve_health),
         "overlay": GraphQLField(GraphQLNonNull(types.struct(OverlayView)), resolve=_resolve_overlay),
-        "reboot_status": GraphQLField(GraphQLNonNull(types.struct(RebootState)), resolve=_resolve_reboot),
+        "reboot_status": GraphQLField(GraphQLNonNull(types.struct(RebootState)), resolve=_resolve_reboot_status),
         "events": events,
     }
 
 
-def subscription(event: GraphQLObjectType) -> GraphQLObjectType:
+def make_subscription_type(event: GraphQLObjectType) -> GraphQLObjectType:
     events = GraphQLField(GraphQLNonNull(event), args=_EVENT_ARGUMENTS, resolve=lambda root, info, **_: root)
     return GraphQLObjectType("Subscription", {"events": events})
 
 
 def _resolve_cluster(root: Any, info: Info) -> ClusterAnswer | None:
     context = get_context(info)
-    with api_errors():
+    with convert_api_errors():
         context.identity.authorise(VIEW_CLUSTER)
     return context.cluster_answer
 
@@ -89,19 +89,21 @@ def _resolve_cluster(root: Any, info: Info) -> ClusterAnswer | None:
 def _resolve_health(root: Any, info: Info) -> HealthAnswer:
     context = get_context(info)
     # Queries run in worker threads, so they cannot share the REST route's `HealthCounts`.
-    return describe_health(context.state, context.cluster, context.identity.reach(HEALTH_COUNT_NEED), HealthCounts())
+    return describe_health(
+        context.state, context.cluster, context.identity.reach(HEALTH_COUNT_PERMISSION), HealthCounts()
+    )
 
 
 def _resolve_overlay(root: Any, info: Info) -> OverlayView:
     context = get_context(info)
-    with api_errors():
+    with convert_api_errors():
         context.identity.authorise(VIEW_CLUSTER)
-    return overlay_view(context.state, context.members)
+    return make_overlay_view(context.state, context.members)
 
 
-def _resolve_reboot(root: Any, info: Info) -> RebootState:
+def _resolve_reboot_status(root: Any, info: Info) -> RebootState:
     context = get_context(info)
-    with api_errors():
+    with convert_api_errors():
         context.identity.authorise(VIEW_NODES)
     return make_reboot_state(context.state, context.identity.reach(VIEW_CONTAINERS))
 
@@ -112,7 +114,7 @@ def _resolve_images(root: Any, info: Info, node: str | None = None) -> list[Imag
     The query's first pass only records the argument and returns []. The images are fetched before the second pass.
     """
     context = get_context(info)
-    with api_errors():
+    with convert_api_errors():
         context.identity.authorise(VIEW_IMAGES)
         node = node and resolve_node(context.state, context.identity, node)
         images = context.images.get(node)
@@ -131,7 +133,7 @@ def _resolve_events(root: Any, info: Info, **given: Any) -> list[EventItem]:
     resolver in a worker thread cannot read the history itself, because it may change concurrently.
     """
     context = get_context(info)
-    with api_errors():
+    with convert_api_errors():
         context.identity.authorise(VIEW_EVENTS)
         limit = given.get("limit")
         if limit is not None and not 1 <= limit <= MAX_LIMIT:

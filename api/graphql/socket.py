@@ -16,14 +16,14 @@ from msgspec import Struct
 
 from api.auth.identity import Identity
 from api.deps import Deps
-from api.events.feed import GAP, Feed, Filter
+from api.events.feed import GAP, EventFeed, EventFilter
 from api.events.websocket import GOING_AWAY, NO_LEADER, TOO_SLOW, UNAUTHENTICATED, CloseReason, Socket
-from api.graphql.execution import PreparedRequest, Rejected, Request, execute, execute_event, prepare
+from api.graphql.execution import PreparedRequest, Rejected, Request, execute, execute_event, parse_and_validate
 from api.graphql.schema import schema
 from api.graphql.singletons import VIEW_EVENTS
 from api.http.closing import ShutdownSignal
 from api.http.errors import ApiError
-from api.http.liveness import compute_next_check_s, is_cut_off
+from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
 from api.http.responses import encode
 
 PROTOCOL = "graphql-transport-ws"
@@ -74,11 +74,11 @@ class GraphQLSession:
                 while True:
                     await self._handle_message(await self._next(), nursery)
             except _Closed as closed:
-                self._end(closed.reason, nursery.cancel_scope)
+                self._request_close(closed.reason, nursery.cancel_scope)
         if self._close_reason is not None:
             await self._socket.close(self._close_reason.code, self._close_reason.reason)
 
-    def _end(self, reason: CloseReason, scope: trio.CancelScope) -> None:
+    def _request_close(self, reason: CloseReason, scope: trio.CancelScope) -> None:
         self._close_reason = self._close_reason or reason
         scope.cancel()
 
@@ -87,9 +87,9 @@ class GraphQLSession:
             with self._closing.wait_scope(self._deps.settings.heartbeat_s):
                 await trio.sleep_forever()
             if self._closing.closed:
-                self._end(GOING_AWAY, scope)
+                self._request_close(GOING_AWAY, scope)
             elif not self._still_allowed():
-                self._end(UNAUTHENTICATED, scope)
+                self._request_close(UNAUTHENTICATED, scope)
             else:
                 await self._send(_Message("ping"))
 
@@ -138,8 +138,8 @@ class GraphQLSession:
             raise _Closed(4429, f"more than {MAX_OPERATIONS} operations at a time")
         try:
             request = msgspec.convert(message.payload, Request)
-            prepared = prepare(request)
-            feed = self._feed(prepared) if prepared.subscribes else None
+            prepared = parse_and_validate(request)
+            feed = self._open_event_feed(prepared) if prepared.is_subscription else None
         except msgspec.ValidationError as error:
             raise _Closed(4400, str(error)[:100]) from None
         except Rejected as rejected:
@@ -148,7 +148,7 @@ class GraphQLSession:
         scope = self._running[message.id] = trio.CancelScope()
         nursery.start_soon(self._run_operation, message.id, prepared, feed, scope, nursery.cancel_scope)
 
-    def _feed(self, prepared: PreparedRequest) -> Feed:
+    def _open_event_feed(self, prepared: PreparedRequest) -> EventFeed:
         """Open the event feed for a subscription. Raises Rejected."""
         # A valid subscription has one root field.
         (node,) = prepared.operation.selection_set.selections
@@ -162,17 +162,22 @@ class GraphQLSession:
                 raise Rejected(variables)
             arguments = get_argument_values(definition.fields["events"], cast(FieldNode, node), variables)
             reach = self._identity.reach(VIEW_EVENTS)
-            wanted = Filter.of(
+            wanted = EventFilter.of(
                 self._deps.replica.state, reach, arguments.get("types") or (), arguments.get("resources") or ()
             )
-            return Feed(self._deps.replica, since=arguments.get("since"), wanted=wanted)
+            return EventFeed(self._deps.replica, since=arguments.get("since"), wanted=wanted)
         except ApiError as error:
             raise Rejected([GraphQLError(error.message, extensions={"code": error.code})]) from None
         except GraphQLError as error:
             raise Rejected([error]) from None
 
     async def _run_operation(
-        self, id: str, prepared: PreparedRequest, feed: Feed | None, scope: trio.CancelScope, whole: trio.CancelScope
+        self,
+        id: str,
+        prepared: PreparedRequest,
+        feed: EventFeed | None,
+        scope: trio.CancelScope,
+        whole: trio.CancelScope,
     ) -> None:
         with scope:
             if feed is None:
@@ -183,18 +188,20 @@ class GraphQLSession:
         if self._running.get(id) is scope:
             del self._running[id]
 
-    async def _stream_events(self, id: str, prepared: PreparedRequest, feed: Feed, whole: trio.CancelScope) -> None:
-        while not is_cut_off(self._deps.cluster):
+    async def _stream_events(
+        self, id: str, prepared: PreparedRequest, feed: EventFeed, whole: trio.CancelScope
+    ) -> None:
+        while not is_cut_off_from_leader(self._deps.cluster):
             was_live = feed.live
             ready = feed.ready()
             if was_live and ready and ready[0].type == GAP:
-                self._end(TOO_SLOW, whole)
+                self._request_close(TOO_SLOW, whole)
             for event in ready:
                 await self._send_result(id, await execute_event(prepared, self._deps, self._identity, event))
             if not ready:
                 with trio.move_on_after(compute_next_check_s(self._deps.cluster)):
                     await feed.more()
-        self._end(NO_LEADER, whole)
+        self._request_close(NO_LEADER, whole)
 
     async def _send_result(self, id: str, result: ExecutionResult) -> None:
         await self._send(_Message("next", id, result.formatted))

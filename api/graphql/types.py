@@ -50,11 +50,11 @@ class TypeRegistry:
         """Return the GraphQL type for `annotation`. It is nullable only if `annotation` allows None."""
         inner = [arg for arg in typing.get_args(annotation) if arg is not types.NoneType]
         if typing.get_origin(annotation) in (typing.Union, types.UnionType):
-            plain = self._plain(inner[0]) if len(inner) == 1 else Json
+            plain = self._get_nullable_type(inner[0]) if len(inner) == 1 else Json
             return plain if len(inner) < len(typing.get_args(annotation)) else GraphQLNonNull(plain)
-        return GraphQLNonNull(self._plain(annotation))
+        return GraphQLNonNull(self._get_nullable_type(annotation))
 
-    def _plain(self, annotation: Any) -> GraphQLScalarType | GraphQLObjectType | GraphQLList[Any]:
+    def _get_nullable_type(self, annotation: Any) -> GraphQLScalarType | GraphQLObjectType | GraphQLList[Any]:
         if annotation in _SCALARS:
             return _SCALARS[annotation]
         origin = typing.get_origin(annotation)
@@ -76,10 +76,10 @@ class TypeRegistry:
         self, kind: type[Struct], *, resolve: Callable[[str], Resolver] | None = None
     ) -> dict[str, GraphQLField]:
         return {
-            info.encode_name: GraphQLField(self.of(info.type), resolve=(resolve or _attribute)(info.name))
+            info.encode_name: GraphQLField(self.of(info.type), resolve=(resolve or _make_attribute_resolver)(info.name))
             for info in msgspec.structs.fields(kind)
         }
 
 
-def _attribute(name: str) -> Resolver:
+def _make_attribute_resolver(name: str) -> Resolver:
     return lambda source, info: getattr(source, name)

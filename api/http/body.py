@@ -9,10 +9,10 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Struct, inspect, structs
 
-from api.http.body_values import Problems, find_near_json_problems, find_value_problems
+from api.http.body_values import Problems, find_nonstandard_json_values, find_value_problems
 from api.http.errors import InvalidRequest
 from consensus.model.expansion import MAX_DEPTH, TooLarge, check_nesting
-from consensus.model.pattern_errors import reword_pattern
+from consensus.model.pattern_errors import reword_regex_error
 
 T = TypeVar("T")
 _STEP = re.compile(r"[^.\[\]]+")
@@ -41,22 +41,22 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
         raise InvalidRequest(reword_validation_error(str(error), kind)) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise InvalidRequest(
-            _describe_first(find_near_json_problems(data)) or _describe_bad_json(data, error)
+            _describe_first_problem(find_nonstandard_json_values(data)) or _describe_bad_json(data, error)
         ) from None
     except RecursionError:
         raise InvalidRequest("the body is nested too deeply") from None
-    if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_any(cast("Any", kind)):
+    if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_untyped_field(cast("Any", kind)):
         try:
             check_nesting(value)
         except TooLarge as error:
             raise InvalidRequest(f"the body is {error}") from None
-    if problem := _describe_first(find_value_problems(data, value, kind)):
+    if problem := _describe_first_problem(find_value_problems(data, value, kind)):
         raise InvalidRequest(problem)
     return value
 
 
 @cache
-def _has_any(kind: Any) -> bool:
+def _has_untyped_field(kind: Any) -> bool:
     """Return whether the type `kind` has a field that accepts arbitrary JSON, and hence arbitrary nesting."""
     seen: set[int] = set()
     todo = [inspect.type_info(kind)]
@@ -72,7 +72,7 @@ def _has_any(kind: Any) -> bool:
     return False
 
 
-def _describe_first(problems: Problems) -> str:
+def _describe_first_problem(problems: Problems) -> str:
     return next((f"{path}: {message}" if path else message for path, message in problems), "")
 
 
@@ -110,10 +110,10 @@ def reword_validation_error(complaint: str, kind: Any) -> str:
         path = f"{path}.{about_field['field']}" if path else about_field["field"]
         unknown = f"unknown field; there are: {', '.join(known)}" if known else "unknown field"
         what = "required, but missing" if "missing" in what else unknown
-    elif (about_value := _VALUE.fullmatch(what)) and (possible := list_values_at(kind, path)):
+    elif (about_value := _VALUE.fullmatch(what)) and (possible := list_allowed_values_at(kind, path)):
         what = f"expected one of {', '.join(map(str, possible))}, got {about_value['given']}"
     else:
-        what = reword_pattern(what)
+        what = reword_regex_error(what)
     what = what[:1].lower() + what[1:]
     return f"{path}: {what}" if path else what
 
@@ -124,7 +124,7 @@ def list_fields_at(kind: Any, path: str) -> list[str]:
     return sorted(field.encode_name for field in structs[0].fields) if len(structs) == 1 else []
 
 
-def list_values_at(kind: Any, path: str) -> list[Any]:
+def list_allowed_values_at(kind: Any, path: str) -> list[Any]:
     """Return the allowed values of the enum, literal or tag at `path`, or [] if the types there disagree."""
     around, _, name = path.rpartition(".")
     tags = [
@@ -134,24 +134,24 @@ def list_values_at(kind: Any, path: str) -> list[Any]:
     ]
     if tags:
         return tags
-    possible = [values for each in _find_types_at(kind, path) if (values := _list_values(each))]
+    possible = [values for each in _find_types_at(kind, path) if (values := _list_enum_values(each))]
     return possible[0] if all(values == possible[0] for values in possible) and possible else []
 
 
 def _find_types_at(kind: Any, path: str) -> list[inspect.Type]:
     types = _split_union(inspect.type_info(kind))
     for step in _STEP.findall(path):
-        types = [inner for each in types for inner in _descend(each, step)]
+        types = [inner for each in types for inner in _list_child_types(each, step)]
     return types
 
 
-def _list_values(kind: inspect.Type) -> list[Any]:
+def _list_enum_values(kind: inspect.Type) -> list[Any]:
     if isinstance(kind, inspect.LiteralType):
         return list(kind.values)
     return [member.value for member in kind.cls] if isinstance(kind, inspect.EnumType) else []
 
 
-def _descend(kind: inspect.Type, step: str) -> list[inspect.Type]:
+def _list_child_types(kind: inspect.Type, step: str) -> list[inspect.Type]:
     if isinstance(kind, inspect.StructType):
         return [inner for field in kind.fields if field.encode_name == step for inner in _split_union(field.type)]
     if isinstance(kind, inspect.ListType | inspect.VarTupleType):

@@ -92,26 +92,26 @@ def _find_field_problems(value: Struct, kind: inspect.StructType, path: str) -> 
         )
 
 
-def find_near_json_problems(data: bytes) -> Problems:
+def find_nonstandard_json_values(data: bytes) -> Problems:
     """Yield the values that make `data` invalid JSON although many libraries emit them, such as NaN.
 
     Yields nothing if `data` has other syntax errors.
     """
     try:
-        yield from find_unencodable(json.loads(data), "")
+        yield from find_unencodable_values(json.loads(data), "")
     except (ValueError, RecursionError):
         return
 
 
-def find_unencodable(value: Any, path: str) -> Problems:
+def find_unencodable_values(value: Any, path: str) -> Problems:
     """Yield the values in nested lists and dicts that JSON cannot encode: NaN, infinity, and lone surrogates."""
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from find_unencodable(key, path)
-            yield from find_unencodable(item, _join_path(path, key))
+            yield from find_unencodable_values(key, path)
+            yield from find_unencodable_values(item, _join_path(path, key))
     elif isinstance(value, list):
         for i, item in enumerate(value):
-            yield from find_unencodable(item, f"{path}[{i}]")
+            yield from find_unencodable_values(item, f"{path}[{i}]")
     elif isinstance(value, float) and not math.isfinite(value):
         yield path, f"expected a finite number, got {value}"
     elif isinstance(value, str) and (found := _SURROGATE.search(value)):

@@ -65,7 +65,7 @@ class LongRunningBody(ByteBody[T]):
         raise ConnectionAbortedError("the node is shutting down")
 
 
-class Archive(LongRunningBody[bytes]):
+class VolumeArchiveBody(LongRunningBody[bytes]):
     """A streamed volume archive. If it fails midway, the reason is sent before the response is aborted."""
 
     def __init__(self, pieces: AbstractAsyncContextManager[AsyncIterator[bytes]], closing: ShutdownSignal) -> None:

@@ -13,7 +13,7 @@ THREAD_BYTES = 256 * 1024
 _PREFERRED = ("zstd", "gzip")
 
 
-def choose(accept_encoding: str | None) -> str | None:
+def choose_content_coding(accept_encoding: str | None) -> str | None:
     """Return the client's preferred content coding, or None. zstd wins a tie with gzip."""
     if not accept_encoding:
         return None

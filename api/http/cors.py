@@ -9,7 +9,7 @@ from collections.abc import Mapping, Set
 from typing import Any
 from urllib.parse import urlsplit
 
-from api.http.proxies import came_by_domain
+from api.http.proxies import came_via_api_domain
 from api.http.responses import Reply
 from consensus.model.node import Node
 from consensus.store.state import State
@@ -23,21 +23,21 @@ _PREFLIGHT_MAX_AGE_S = 7200
 """How long browsers may cache a preflight response. This is the longest time that they honour."""
 
 
-def list_member_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
+def list_node_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
     """Return the origins of all nodes' APIs, since any node may have served the dashboard.
 
     The origins use the scheme of the request in the ASGI `scope`, so that a page loaded over HTTPS never fails over to
     plain HTTP. The set is empty for a page served from the API's domain: the browser does not trust the nodes' own
     certificates, and DNS provides the failover to another node.
     """
-    if came_by_domain(scope):
+    if came_via_api_domain(scope):
         return frozenset()
     return frozenset(format_origin(_get_scheme(scope), node) for node in state.nodes.values())
 
 
-def is_member_origin(origin: str, state: State, scope: Mapping[str, Any]) -> bool:
-    """Return whether `origin` is in `list_member_origins`, or is a node's API at a floating address."""
-    if came_by_domain(scope):
+def is_node_origin(origin: str, state: State, scope: Mapping[str, Any]) -> bool:
+    """Return whether `origin` is in `list_node_origins`, or is a node's API at a floating address."""
+    if came_via_api_domain(scope):
         return False
     scheme, addresses = _get_scheme(scope), (None, *state.addresses)
     return any(origin == format_origin(scheme, node, at) for node in state.nodes.values() for at in addresses)
@@ -76,6 +76,6 @@ def add_cors_headers(answer: dict[str, str], origin: str | None, origins: Set[st
         answer["Access-Control-Expose-Headers"] = _EXPOSED
 
 
-def may_connect(origin: str | None, host: str | None, origins: Set[str]) -> bool:
+def may_open_websocket(origin: str | None, host: str | None, origins: Set[str]) -> bool:
     """Return whether a page of `origin` may open a WebSocket at `host`. Clients other than browsers send no origin."""
     return not origins or origin is None or origin in origins or urlsplit(origin).netloc == host

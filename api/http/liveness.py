@@ -10,7 +10,7 @@ CUT_OFF_AFTER_S = 5.0
 _MIN_PAUSE_S = 0.5
 
 
-def is_cut_off(cluster: ClusterView) -> bool:
+def is_cut_off_from_leader(cluster: ClusterView) -> bool:
     """Return whether the cluster may be changing without this node's knowledge."""
     if cluster.unfit is not None:
         return True
@@ -19,13 +19,13 @@ def is_cut_off(cluster: ClusterView) -> bool:
 
 
 def compute_next_check_s(cluster: ClusterView) -> float:
-    """Return how long a stream may sleep before it calls `is_cut_off` again."""
-    if is_cut_off(cluster):
+    """Return how long a stream may sleep before it calls `is_cut_off_from_leader` again."""
+    if is_cut_off_from_leader(cluster):
         return CUT_OFF_AFTER_S
     return max(_MIN_PAUSE_S, CUT_OFF_AFTER_S - (cluster.last_leader_contact_s or 0.0))
 
 
-def require_live(cluster: ClusterView) -> None:
+def require_leader_contact(cluster: ClusterView) -> None:
     """Raise Unavailable if this node is cut off from the leader, so that a new event stream would get no events."""
-    if is_cut_off(cluster):
+    if is_cut_off_from_leader(cluster):
         raise Unavailable(f"node {cluster.node_id} has no leader, so it gets no events; use another node")

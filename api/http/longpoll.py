@@ -12,7 +12,7 @@ import trio
 from api.deps import ClusterView
 from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
-from api.http.liveness import compute_next_check_s, is_cut_off
+from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
 from api.http.query import Query
 from consensus.model.quantity import duration_s
 from consensus.replica.state_machine import StateMachine
@@ -66,7 +66,12 @@ class LongPoll:
             left_s, check_s = self._deadline_s - trio.current_time(), compute_next_check_s(self._cluster)
             with self._closing.wait_scope(min(left_s, check_s)):
                 await self._fsm.watch.wait_past(index)
-            if self._fsm.index > index or self._closing.closed or left_s <= check_s or is_cut_off(self._cluster):
+            if (
+                self._fsm.index > index
+                or self._closing.closed
+                or left_s <= check_s
+                or is_cut_off_from_leader(self._cluster)
+            ):
                 return self._fsm.index > index and not self._closing.closed
 
 

@@ -28,7 +28,7 @@ _FROM_RUN = "hivemind.from_run"
 _PORT = re.compile(r"(?<=[\]0-9]):[0-9]{1,5}\Z")
 
 
-def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
+def rewrite_proxied_scope(scope: Mapping[str, Any]) -> dict[str, Any]:
     """Rewrite the ASGI `scope` of a request from the node's own proxy as a direct TLS connection from the client.
 
     That proxy always overwrites `X-Real-IP`, and forwards only HTTPS. It has already evaluated the headers of any
@@ -47,16 +47,16 @@ def unwrap_proxied(scope: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def unwrap_from_run(scope: Mapping[str, Any]) -> dict[str, Any]:
+def mark_as_from_pipeline_run(scope: Mapping[str, Any]) -> dict[str, Any]:
     """Mark an ASGI `scope` as coming from a pipeline run on this node. Such a request has no client address."""
     return {**scope, "client": None, _FROM_RUN: True}
 
 
-def came_from_run(scope: Mapping[str, Any]) -> bool:
+def came_from_pipeline_run(scope: Mapping[str, Any]) -> bool:
     return _FROM_RUN in scope
 
 
-def came_by_domain(scope: Mapping[str, Any]) -> bool:
+def came_via_api_domain(scope: Mapping[str, Any]) -> bool:
     """Return whether the request came through the node's own proxy, addressed to the API's domain name."""
     return _BY_DOMAIN in scope
 
@@ -74,7 +74,7 @@ def find_client_address(scope: Mapping[str, Any], trusted: Sequence[Network]) ->
         return str(peer)
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
     lists = [list(_parse_forwarded(headers, "for")), list(_split_header(headers, _X_FORWARDED_FOR))]
-    named = {_find_client(peer, hops, trusted) for hops in lists if hops}
+    named = {_find_last_untrusted_hop(peer, hops, trusted) for hops in lists if hops}
     return str(named.pop() if len(named) == 1 else peer)
 
 
@@ -109,7 +109,7 @@ def _is_this_machine(text: str, scope: Mapping[str, Any]) -> bool:
     return address is not None and (address.is_loopback or address == own)
 
 
-def _find_client(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
+def _find_last_untrusted_hop(peer: Address, hops: Sequence[str], trusted: Sequence[Network]) -> Address:
     """Return the last untrusted address in `hops`.
 
     If a hop is hidden or malformed, return the address of the proxy that wrote it.

@@ -8,7 +8,7 @@ from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.times import parse_time
 
-COMMON = (
+COMMON_GET_PARAMETERS = (
     Parameter("consistent", Kind.BOOLEAN, "first confirm with the leader that this node is up to date"),
     Parameter("wait", Kind.INTEGER, "respond when the node's X-Hivemind-Index exceeds this index, or at the timeout"),
     Parameter("timeout", Kind.DURATION, "the longest time to wait: 30s by default, 10m at most"),

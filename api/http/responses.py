@@ -22,7 +22,7 @@ class Response(Struct, frozen=True):
     status: int = 200
 
 
-class Raw(Struct, frozen=True):
+class RawResponse(Struct, frozen=True):
     """A handler's result that is sent as is, without an envelope. `digest` is the body's digest, or "" if unknown."""
 
     body: bytes
@@ -70,8 +70,8 @@ def encode_success(data: Any) -> bytes:
     return _encoder.encode(_Envelope(data=data))
 
 
-def encode_response(answer: Response) -> Raw:
-    return Raw(encode_success(answer.data), JSON, answer.status)
+def encode_response(answer: Response) -> RawResponse:
+    return RawResponse(encode_success(answer.data), JSON, answer.status)
 
 
 def encode_error(error: ApiError) -> bytes:

@@ -18,7 +18,7 @@ MAX_KEYS = 10_000
 _ROUNDING = 1e-3
 
 
-class Budget(Struct, frozen=True):
+class RateLimitBudget(Struct, frozen=True):
     """The remaining rate limit allowance after a request.
 
     Attributes:
@@ -42,7 +42,7 @@ class _Counter(Struct):
     before: int = 0
 
 
-class SlidingWindow:
+class SlidingWindowLimiter:
     """A limiter that allows `limit` requests per key in any `window_s`. It tracks the `max_keys` most recent keys."""
 
     def __init__(self, limit: int, window_s: float, *, max_keys: int = MAX_KEYS) -> None:
@@ -51,7 +51,7 @@ class SlidingWindow:
         self._max_keys = max_keys
         self._counters: OrderedDict[str, _Counter] = OrderedDict()
 
-    def spend(self, key: str, now_s: float, *, cost: int = 1) -> Budget:
+    def spend(self, key: str, now_s: float, *, cost: int = 1) -> RateLimitBudget:
         """Count a request for `key` with weight `cost`, and return the remaining budget.
 
         A refused request is not counted. A `cost` of 0 is always allowed.
@@ -61,9 +61,9 @@ class SlidingWindow:
         used = counter.count + counter.before * (1 - passed)
         reset_s = (1 - passed) * self._window_s
         if cost and used + cost > self.limit + _ROUNDING:
-            return Budget(self.limit, 0, reset_s, self._compute_retry_after_s(counter, passed, cost))
+            return RateLimitBudget(self.limit, 0, reset_s, self._compute_retry_after_s(counter, passed, cost))
         counter.count += cost
-        return Budget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
+        return RateLimitBudget(self.limit, max(0, math.floor(self.limit - used - cost)), reset_s, 0.0)
 
     def refund(self, key: str, cost: int) -> None:
         """Undo a request for `key` that `spend` counted, unless the counter has been reset since."""

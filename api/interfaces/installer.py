@@ -9,7 +9,7 @@ from typing import Protocol
 from msgspec import Struct
 
 
-class Program(Struct, frozen=True):
+class BuildArchive(Struct, frozen=True):
     """An archive of the Hivemind build that this node runs.
 
     Attributes:
@@ -31,6 +31,6 @@ class Installer(Protocol):
         """Return the install script for a machine that reaches this node at the address that other nodes use."""
         ...
 
-    async def program(self, nonce: str) -> Program:
+    async def program(self, nonce: str) -> BuildArchive:
         """Return the archive of this node's Hivemind build. Raises consensus.errors.Unavailable."""
         ...

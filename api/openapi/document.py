@@ -14,12 +14,12 @@ from api.dispatch.sockets import TOKEN, SocketRoute
 from api.events.reference import EVENTS
 from api.http.errors import ErrorEnvelope
 from api.http.parameter import NAMESPACE, Kind, Parameter
-from api.http.query import COMMON
+from api.http.query import COMMON_GET_PARAMETERS
 from api.http.responses import JSON
 from api.openapi.examples import make_example
 from api.openapi.schemas import build_schemas
-from api.resources.effects import Effects, classify_effects
-from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_fields
+from api.resources.effects import RouteSideEffects, classify_effects
+from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_filterable_fields
 from api.resources.route import Route
 from consensus.authorization.access import Access
 
@@ -145,7 +145,7 @@ def _describe_error(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]
     }
 
 
-def _summarize(route: Route[Any]) -> str:
+def _extract_handler_summary(route: Route[Any]) -> str:
     """Return the first sentence of the handler's docstring, without its period."""
     paragraph = (inspect.getdoc(route.handler) or "").partition("\n\n")[0]
     return " ".join(paragraph.split()).partition(". ")[0].removesuffix(".")
@@ -155,7 +155,7 @@ def _describe_operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict
     noun = route.handler.__module__.rpartition(".")[2]
     operation: dict[str, Any] = {
         "operationId": f"{noun}.{route.handler.__name__}",
-        "summary": _summarize(route),
+        "summary": _extract_handler_summary(route),
         "tags": [noun],
         "parameters": [*_path_parameters(route), *_query_parameters(route), *_header_parameters(route)],
         "responses": {
@@ -202,7 +202,7 @@ def _path_parameters(route: Route[Any] | SocketRoute) -> list[dict[str, Any]]:
 def _query_parameters(route: Route[Any]) -> list[dict[str, Any]]:
     parameters = [_describe_parameter(parameter) for parameter in route.parameters]
     if route.reads:
-        parameters += [_describe_parameter(parameter) for parameter in COMMON]
+        parameters += [_describe_parameter(parameter) for parameter in COMMON_GET_PARAMETERS]
     if route.listing is not None:
         parameters += _listing_parameters(route.listing)
     if route.takes_namespace and all(parameter["name"] != NAMESPACE.name for parameter in parameters):
@@ -218,7 +218,7 @@ def _describe_parameter(parameter: Parameter) -> dict[str, Any]:
 
 
 def _listing_parameters(listing: Listing) -> list[dict[str, Any]]:
-    scalars = {name: found for name, found in map_fields(listing.item).items() if not found.open}
+    scalars = {name: found for name, found in map_filterable_fields(listing.item).items() if not found.open}
     names = sorted({*scalars, *listing.aliases})
     own: list[dict[str, Any]] = [
         {"name": "limit", "schema": {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT, "default": DEFAULT_LIMIT}},
@@ -237,7 +237,7 @@ def _header_parameters(route: Route[Any]) -> list[dict[str, Any]]:
     names = {}
     if route.reads:
         names["If-None-Match"] = "an ETag: 304 if the response has not changed"
-    if classify_effects(route) is not Effects.UNTRACKED:
+    if classify_effects(route) is not RouteSideEffects.UNTRACKED:
         names["Idempotency-Key"] = "retries with the same key, at any node, act only once and get the first response"
     elif route.method == "POST" and route.replicated:
         # Keep the parameter, because clients generated from released documents have it.

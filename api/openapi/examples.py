@@ -29,7 +29,7 @@ from consensus.model.pipeline import PipelineSpec
 from consensus.model.security_policy import VulnerabilityException
 
 _TIME = "2025-06-01T12:00:00Z"
-_BY_NAME: dict[str, Any] = {
+_EXAMPLES_BY_FIELD_NAME: dict[str, Any] = {
     "id": "3f9c1b2a7e",
     "app_id": "web-server",
     "container_id": "3f9c1b2a7e",
@@ -219,7 +219,7 @@ _REPLICATION: dict[str, Any] = {
     "manual_because": "",
     **dict.fromkeys(("move", "failed_move", "pending_failover", "last_failover")),
 }
-_BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
+_EXAMPLES_BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     ReplicationView: _REPLICATION,
     VolumeCopyView: _COPIES[1],
     AppSpec: _APP,
@@ -261,7 +261,7 @@ def _make_example(kind: inspect.Type, name: str) -> Any:
     if named is not None:
         return named
     if isinstance(kind, inspect.StructType):
-        whole = next((_BY_TYPE[base] for base in kind.cls.__mro__ if base in _BY_TYPE), None)
+        whole = next((_EXAMPLES_BY_TYPE[base] for base in kind.cls.__mro__ if base in _EXAMPLES_BY_TYPE), None)
         if whole is not None:
             return whole
     match kind:
@@ -279,7 +279,7 @@ def _make_example(kind: inspect.Type, name: str) -> Any:
         case inspect.LiteralType():
             return kind.values[0]
         case inspect.StrType():
-            return "x" * max(kind.min_length or 0, 1) if not name else _text(kind, name)
+            return "x" * max(kind.min_length or 0, 1) if not name else _make_string_example(kind, name)
         case inspect.IntType():
             return max(1, kind.ge or 0)
         case inspect.FloatType():
@@ -296,7 +296,7 @@ def _make_example(kind: inspect.Type, name: str) -> Any:
 _Unset = type(inspect.type_info(msgspec.UnsetType))
 
 
-def _text(kind: inspect.StrType, name: str) -> str:
+def _make_string_example(kind: inspect.StrType, name: str) -> str:
     return name.replace("_", "-").ljust(kind.min_length or 0, "x")
 
 
@@ -304,8 +304,8 @@ def _find_named_example(kind: inspect.Type, name: str) -> Any:
     """Return the fixed example for a well-known field name if it matches the type, or else None."""
     if name.endswith(("_at", "last_check", "last_seen", "last_used", "updated", "_time")):
         value: Any = _TIME
-    elif name in _BY_NAME:
-        value = _BY_NAME[name]
+    elif name in _EXAMPLES_BY_FIELD_NAME:
+        value = _EXAMPLES_BY_FIELD_NAME[name]
     else:
         return None
     kinds = kind.types if isinstance(kind, inspect.UnionType) else (kind,)

@@ -21,10 +21,10 @@ details,h2{border-color:#333c48}a{color:#7db7f5}}
 
 def render(document: dict[str, Any]) -> str:
     """Render a `document` from `api.openapi.document.build` as an HTML page."""
-    return "".join(_parts(document))
+    return "".join(_render_html_fragments(document))
 
 
-def _parts(document: dict[str, Any]) -> Iterator[str]:
+def _render_html_fragments(document: dict[str, Any]) -> Iterator[str]:
     info = document["info"]
     yield (
         f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{escape(info["title"])}</title>'
@@ -36,15 +36,17 @@ def _parts(document: dict[str, Any]) -> Iterator[str]:
     by_tag: dict[str, list[str]] = {}
     for path, operations in document["paths"].items():
         for method, operation in operations.items():
-            by_tag.setdefault(operation["tags"][0], []).append(_operation(method, path, operation))
+            by_tag.setdefault(operation["tags"][0], []).append(_render_operation(method, path, operation))
     for path, socket in document["x-websockets"].items():
-        by_tag.setdefault("websockets", []).append(_operation("ws", path, {"summary": "", "responses": {}, **socket}))
+        by_tag.setdefault("websockets", []).append(
+            _render_operation("ws", path, {"summary": "", "responses": {}, **socket})
+        )
     for tag, operations in sorted(by_tag.items()):
         yield f"<h2>{escape(tag)}</h2>" + "".join(operations)
     yield "</body></html>"
 
 
-def _operation(method: str, path: str, operation: dict[str, Any]) -> str:
+def _render_operation(method: str, path: str, operation: dict[str, Any]) -> str:
     inner = f"<p>{escape(operation.get('description', 'Open to all.'))}</p>"
     rows = "".join(
         f"<tr><td><code>{escape(p['name'])}</code></td><td>{p['in']}</td>"
@@ -55,10 +57,12 @@ def _operation(method: str, path: str, operation: dict[str, Any]) -> str:
         inner += f"<table>{rows}</table>"
     body = operation.get("requestBody")
     if body is not None:
-        inner += "<p>Request</p>" + (_code(next(iter(body["content"].values())).get("example")) or "<p>Raw bytes.</p>")
+        inner += "<p>Request</p>" + (
+            _render_json_example(next(iter(body["content"].values())).get("example")) or "<p>Raw bytes.</p>"
+        )
     for status, response in operation["responses"].items():
         for media_type, content in response.get("content", {}).items():
-            inner += f"<p>{status} <code>{escape(media_type)}</code></p>" + _code(content.get("example"))
+            inner += f"<p>{status} <code>{escape(media_type)}</code></p>" + _render_json_example(content.get("example"))
     summary = escape(operation["summary"])
     return (
         f"<details><summary><b>{method.upper()}</b> <code>{escape(path)}</code> {summary}</summary>"
@@ -66,5 +70,5 @@ def _operation(method: str, path: str, operation: dict[str, Any]) -> str:
     )
 
 
-def _code(example: Any) -> str:
+def _render_json_example(example: Any) -> str:
     return "" if example is None else f"<pre>{escape(json.dumps(example, indent=2, ensure_ascii=False))}</pre>"

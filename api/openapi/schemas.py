@@ -23,7 +23,7 @@ An alias is a full copy, because generators create no class for a mere reference
 
 def build_schemas(types: Sequence[Any]) -> tuple[dict[Any, Any], dict[str, Any]]:
     """Return the schema of each type, and the named schemas that they refer to. Raises ValueError for a collision."""
-    classes = _name_classes(types)
+    classes = _map_classes_by_schema_name(types)
     kinds = list(dict.fromkeys((*types, *classes.values())))
     schemas, generated = msgspec.json.schema_components(kinds, ref_template=_PREFIX + "{name}")
     schema_of = dict(zip(kinds, schemas, strict=True))
@@ -34,7 +34,7 @@ def build_schemas(types: Sequence[Any]) -> tuple[dict[Any, Any], dict[str, Any]]
     return _rename_references(schema_of, names), titled
 
 
-def _name_classes(types: Sequence[Any]) -> dict[str, type]:
+def _map_classes_by_schema_name(types: Sequence[Any]) -> dict[str, type]:
     """Return the structs and enums within `types`, by schema name."""
     classes: dict[str, type] = {}
     pending: list[Any] = [inspect.multi_type_info(types)]

@@ -26,17 +26,20 @@ def resolve_container_id(state: State, reference: str, find: Callable[[str, str]
         return reference
     for table in WORKLOADS:
         if (name := find(table, reference)) is not None:
-            return _pick_first(state.list_app_tasks(name)) or reference
+            return _pick_preferred_container(state.list_app_tasks(name)) or reference
     numbered = _NUMBERED.fullmatch(reference)
     if numbered is not None:
         for table in WORKLOADS:
             if (name := find(table, numbered["name"])) is not None:
                 slot = int(numbered["slot"])
-                return _pick_first([task for task in state.list_app_tasks(name) if task.slot == slot]) or reference
+                return (
+                    _pick_preferred_container([task for task in state.list_app_tasks(name) if task.slot == slot])
+                    or reference
+                )
     return reference
 
 
-def _pick_first(tasks: list[Task]) -> str | None:
+def _pick_preferred_container(tasks: list[Task]) -> str | None:
     if not tasks:
         return None
     return min(

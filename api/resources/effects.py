@@ -21,13 +21,13 @@ ROUTES_IGNORING_IDEMPOTENCY_KEY = frozenset(
     }
 )
 """Routes that ignore the Idempotency-Key: read-only queries sent by POST, and the build, which streams."""
-_ONLY_PROPOSING = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
+_RAFT_ONLY_PREFIXES = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
 """Path prefixes of routes that only propose a command, but are not `replicated` since they build their own batch."""
 _ENDING_WITH_COMMIT = frozenset({"POST /cluster/reboot/cancel", "PUT /backups/policy"})
 """Routes with external effects whose last action is to describe the state after their only Raft command."""
 
 
-class Effects(Enum):
+class RouteSideEffects(Enum):
     UNTRACKED = auto()
     """The Idempotency-Key is ignored, because the route changes nothing, has no authenticated user, or the response
     cannot be stored.
@@ -38,12 +38,16 @@ class Effects(Enum):
     """The handler acts on nodes or other systems, or in several steps."""
 
 
-def classify_effects(route: Route[Any]) -> Effects:
+def classify_effects(route: Route[Any]) -> RouteSideEffects:
     if route.reads or route.access is Access.PUBLIC or route.name in ROUTES_IGNORING_IDEMPOTENCY_KEY:
-        return Effects.UNTRACKED
-    return Effects.LOG if route.replicated or route.path.startswith(_ONLY_PROPOSING) else Effects.EXTERNAL
+        return RouteSideEffects.UNTRACKED
+    return (
+        RouteSideEffects.LOG
+        if route.replicated or route.path.startswith(_RAFT_ONLY_PREFIXES)
+        else RouteSideEffects.EXTERNAL
+    )
 
 
 def commits_once(route: Route[Any]) -> bool:
     """Return whether the handler commits one Raft command, and reads no state newer than that commit."""
-    return classify_effects(route) is Effects.LOG or route.name in _ENDING_WITH_COMMIT
+    return classify_effects(route) is RouteSideEffects.LOG or route.name in _ENDING_WITH_COMMIT

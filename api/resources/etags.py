@@ -31,7 +31,7 @@ def make_etag(content: str, row: str) -> str:
     return f'"{row}.{content}"' if row else f'"{content}"'
 
 
-def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> str:
+def digest_route_row(route: Route[Any], path: Mapping[str, str], state: State) -> str:
     """Return the version digest of the row that `route` operates on, or "" if there is none."""
     if route.subject is None:
         return ""
@@ -39,7 +39,7 @@ def digest_subject(route: Route[Any], path: Mapping[str, str], state: State) -> 
     return "" if row is None else digest_row(row)
 
 
-def matches(if_none_match: str | None, tag: str) -> bool:
+def matches_if_none_match(if_none_match: str | None, tag: str) -> bool:
     """Return whether the client already has the response with this `tag` (weak comparison)."""
     if not if_none_match:
         return False

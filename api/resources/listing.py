@@ -17,7 +17,7 @@ from msgspec import Struct, field
 
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
-from api.http.query import COMMON, Query
+from api.http.query import COMMON_GET_PARAMETERS, Query
 from api.resources.names import REFERENCES, FilterNameResolver
 from consensus.model.namespace import split
 
@@ -25,7 +25,14 @@ S = TypeVar("S")
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
 FIELDS = Parameter("fields", Kind.STRING, "the fields to return, separated by commas; nested ones with dots")
-_NON_FILTER_PARAMETERS = ("limit", "offset", "sort", "order", FIELDS.name, *(parameter.name for parameter in COMMON))
+_NON_FILTER_PARAMETERS = (
+    "limit",
+    "offset",
+    "sort",
+    "order",
+    FIELDS.name,
+    *(parameter.name for parameter in COMMON_GET_PARAMETERS),
+)
 _SCALARS = (str, int, float, bool)
 
 
@@ -64,25 +71,25 @@ class _Field(Struct, frozen=True):
     open: bool = False
 
 
-def _unwrap(annotation: Any) -> Any:
+def _unwrap_annotation(annotation: Any) -> Any:
     if typing.get_origin(annotation) is typing.Annotated:
-        return _unwrap(typing.get_args(annotation)[0])
+        return _unwrap_annotation(typing.get_args(annotation)[0])
     if typing.get_origin(annotation) is typing.Literal:
         return type(typing.get_args(annotation)[0])
     if typing.get_origin(annotation) in (Union, types.UnionType):
         inner = [arg for arg in typing.get_args(annotation) if arg is not type(None)]
         scalars = [arg for arg in inner if arg in _SCALARS]
-        return _unwrap(inner[0]) if len(inner) == 1 else (str if scalars else None)
+        return _unwrap_annotation(inner[0]) if len(inner) == 1 else (str if scalars else None)
     return annotation
 
 
 @cache
-def map_fields(item: type[Struct]) -> Mapping[str, _Field]:
+def map_filterable_fields(item: type[Struct]) -> Mapping[str, _Field]:
     """Return the scalar fields of `item`, keyed by dotted name."""
 
     def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _Field]]:
         for info in msgspec.structs.fields(struct):
-            annotation = _unwrap(info.type)
+            annotation = _unwrap_annotation(info.type)
             path = (*prefix, info.encode_name)
             name = ".".join(path)
             if annotation in _SCALARS:
@@ -97,8 +104,8 @@ def map_fields(item: type[Struct]) -> Mapping[str, _Field]:
     return dict(walk(item, ()))
 
 
-def _find(item: type[Struct], name: str) -> _Field | None:
-    fields = map_fields(item)
+def _find_filterable_field(item: type[Struct], name: str) -> _Field | None:
+    fields = map_filterable_fields(item)
     if name in fields and not fields[name].open:
         return fields[name]
     for prefix, mapping in fields.items():
@@ -168,7 +175,7 @@ class ListRequest(Struct, frozen=True):
         ordered = sources[::-1] if self.descending else sources
         return ordered[self.offset : self.offset + self.limit]
 
-    def list_expected(self, field: str) -> list[Any]:
+    def list_filter_values(self, field: str) -> list[Any]:
         """Return the values that the request's equality filters require for `field`."""
         return [each.expected for each in self.filters if isinstance(each, EqualityFilter) and each.path == (field,)]
 
@@ -192,9 +199,9 @@ def read(query: Query, listing: Listing, selector: FilterNameResolver | None = N
     order = query.text("order")
     if order not in (None, "asc", "desc"):
         raise InvalidRequest(f"parameter 'order': expected asc or desc, got {order!r}")
-    sort = _sort_field(query, listing)
+    sort = _parse_sort_field(query, listing)
     limit = query.integer("limit", least=1, most=MAX_LIMIT)
-    fields = read_fields(query, listing.item)
+    fields = parse_selected_fields(query, listing.item)
     return ListRequest(
         filters=tuple(_parse_filters(query, listing, selector)),
         sort_path=None if sort is None else sort.path,
@@ -236,13 +243,13 @@ def sort_items(items: list[Any], request: ListRequest) -> list[Any]:
 
 
 def _parse_filters(query: Query, listing: Listing, selector: FilterNameResolver | None) -> Iterator[Predicate]:
-    namespaced = "namespace" in map_fields(listing.item)
+    namespaced = "namespace" in map_filterable_fields(listing.item)
     for name, text in query.values.items():
         if name in _NON_FILTER_PARAMETERS:
             continue
-        target = _find(listing.item, listing.aliases.get(name, name))
+        target = _find_filterable_field(listing.item, listing.aliases.get(name, name))
         if target is None:
-            raise InvalidRequest(f"unknown parameter {name!r}; filters are: {', '.join(_filter_names(listing))}")
+            raise InvalidRequest(f"unknown parameter {name!r}; filters are: {', '.join(_list_filter_names(listing))}")
         if namespaced:
             namespace, text = _split_namespace(target.path, text, selector)
             if namespace is not None:
@@ -258,23 +265,23 @@ def _split_namespace(path: tuple[str, ...], text: str, selector: FilterNameResol
     return (None, text) if tables is None or selector is None else selector.select(tables, text)
 
 
-def _sort_field(query: Query, listing: Listing) -> _Field | None:
+def _parse_sort_field(query: Query, listing: Listing) -> _Field | None:
     name = query.text("sort")
     if name is None:
         return None
-    target = _find(listing.item, listing.aliases.get(name, name))
+    target = _find_filterable_field(listing.item, listing.aliases.get(name, name))
     if target is None:
-        names = ", ".join(_filter_names(listing))
+        names = ", ".join(_list_filter_names(listing))
         raise InvalidRequest(f"parameter 'sort': unknown field {name!r}; there are: {names}")
     return target
 
 
-def _filter_names(listing: Listing) -> list[str]:
-    fields = map_fields(listing.item)
+def _list_filter_names(listing: Listing) -> list[str]:
+    fields = map_filterable_fields(listing.item)
     return sorted({*listing.aliases, *(f"{name}.<key>" if each.open else name for name, each in fields.items())})
 
 
-def read_fields(query: Query, item: type[Struct]) -> tuple[str, ...] | None:
+def parse_selected_fields(query: Query, item: type[Struct]) -> tuple[str, ...] | None:
     """Return the fields of `item` that `query` selects, or None for all fields. Raises InvalidRequest."""
     if FIELDS.name not in query.values:
         return None
@@ -282,14 +289,14 @@ def read_fields(query: Query, item: type[Struct]) -> tuple[str, ...] | None:
         raise InvalidRequest("parameter 'fields': expected names, separated by commas")
     known = _list_field_names(item)
     for name in wanted:
-        if name not in known and _find(item, name) is None:
+        if name not in known and _find_filterable_field(item, name) is None:
             raise InvalidRequest(f"parameter 'fields': unknown field {name!r}; there are: {', '.join(sorted(known))}")
     return wanted
 
 
 def select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) -> list[dict[str, Any]]:
     """Reduce each item of `page` to the `wanted` fields."""
-    steps = [_split_field(name, item) for name in wanted]
+    steps = [_split_field_path(name, item) for name in wanted]
     return [_pick_fields(msgspec.to_builtins(entry), steps) for entry in page]
 
 
@@ -298,9 +305,9 @@ def _list_field_names(item: type[Struct]) -> frozenset[str]:
     """Return every name that the `fields` parameter accepts, including Structs, lists and fields inside lists."""
 
     def walk(annotation: Any, prefix: str) -> Iterator[str]:
-        annotation = _unwrap(annotation)
+        annotation = _unwrap_annotation(annotation)
         if typing.get_origin(annotation) in (list, tuple):
-            annotation = _unwrap(typing.get_args(annotation)[0])
+            annotation = _unwrap_annotation(typing.get_args(annotation)[0])
         if isinstance(annotation, type) and issubclass(annotation, Struct):
             for info in msgspec.structs.fields(annotation):
                 yield prefix + info.encode_name
@@ -309,19 +316,19 @@ def _list_field_names(item: type[Struct]) -> frozenset[str]:
     return frozenset(walk(item, ""))
 
 
-def _split_field(name: str, item: type[Struct]) -> tuple[str, ...]:
-    key = None if name in _list_field_names(item) else _find(item, name)
+def _split_field_path(name: str, item: type[Struct]) -> tuple[str, ...]:
+    key = None if name in _list_field_names(item) else _find_filterable_field(item, name)
     return key.path if key else tuple(name.split("."))
 
 
 def _pick_fields(entry: dict[str, Any], steps: Sequence[tuple[str, ...]]) -> dict[str, Any]:
     picked: dict[str, Any] = {}
     for path in steps:
-        _pick(entry, path, picked)
+        _copy_field_at_path(entry, path, picked)
     return picked
 
 
-def _pick(source: Any, path: tuple[str, ...], into: dict[str, Any]) -> None:
+def _copy_field_at_path(source: Any, path: tuple[str, ...], into: dict[str, Any]) -> None:
     head, rest = path[0], path[1:]
     if head not in source:
         return
@@ -332,6 +339,6 @@ def _pick(source: Any, path: tuple[str, ...], into: dict[str, Any]) -> None:
         # All selected fields of an element go into the same new element.
         elements = into.setdefault(head, [{} for _ in value])
         for element, target in zip(value, elements, strict=True):
-            _pick(element, rest, target)
+            _copy_field_at_path(element, rest, target)
     else:
-        _pick(value, rest, into.setdefault(head, {}))
+        _copy_field_at_path(value, rest, into.setdefault(head, {}))

@@ -25,8 +25,8 @@ from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.address import parse_address
 from consensus.model.namespace import DEFAULT, qualified, short, split
-from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
-from consensus.store.names import AmbiguousName, parse_name_filter, resolve_typed_name
+from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, make_namespace_lookup
+from consensus.store.names import AmbiguousName, parse_name_filter, resolve_user_given_name
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
 
@@ -51,13 +51,13 @@ REFERENCES: Mapping[str, tuple[str, ...]] = {
 """List item fields that refer to another row in the item's namespace, each with the tables of that row."""
 
 
-def get_read_need(table: str) -> RequiredPermission:
+def get_read_permission(table: str) -> RequiredPermission:
     """Return the permission needed to read the rows of `table`, which must be one of NAMESPACED_TABLES."""
     return RequiredPermission(Access.VIEW, f"{_RESOURCES.get(table, table)}:read")
 
 
 @cache
-def map_named_variables(path: str) -> Mapping[str, str]:
+def map_path_variable_tables(path: str) -> Mapping[str, str]:
     """Map each variable of a route's `path` that holds a name to its table.
 
     For example, ``/jobs/{name}/runs/{run_id}`` gives {"name": "jobs"}.
@@ -86,7 +86,7 @@ class NameResolver(Struct, frozen=True):
 
     def sees(self, table: str) -> NamespaceScope:
         """Return the namespaces where the client may read the rows of `table`, or perform the operation."""
-        return self.identity.reach(self.need) | self.identity.reach(get_read_need(table))
+        return self.identity.reach(self.need) | self.identity.reach(get_read_permission(table))
 
     def find(self, state: State, table: str, reference: str) -> str | None:
         """Return the key of the row that `reference` names; None if there is none that the client may see.
@@ -94,7 +94,7 @@ class NameResolver(Struct, frozen=True):
         Raises:
             InvalidRequest: the name exists in several namespaces.
         """
-        key = self._resolve_any(state, table, reference)
+        key = self._resolve_including_hidden(state, table, reference)
         return key if self._exists(state, table, key) and not self._is_hidden(state, table, key) else None
 
     def key(self, state: State, table: str, reference: str) -> str:
@@ -107,7 +107,7 @@ class NameResolver(Struct, frozen=True):
             InvalidRequest: the name exists in several namespaces.
             NotFound: the client may see no rows of the namespace that it names.
         """
-        key, visible = self._resolve_any(state, table, reference), self.sees(table)
+        key, visible = self._resolve_including_hidden(state, table, reference), self.sees(table)
         if visible.everywhere or (self._exists(state, table, key) and not self._is_hidden(state, table, key)):
             return key
         given, name = split(reference)
@@ -123,7 +123,7 @@ class NameResolver(Struct, frozen=True):
             InvalidRequest, NotFound: a name is ambiguous, or is in a namespace hidden from the client. NotFound is also
                 raised if the row that `place` identifies by ID is not visible.
         """
-        tables = map_named_variables(path)
+        tables = map_path_variable_tables(path)
 
         def key(variable: str, value: str) -> str:
             if variable in tables:
@@ -137,12 +137,12 @@ class NameResolver(Struct, frozen=True):
                 with suppress(ValueError):
                     value = parse_address(value)
             if place is not None and place.variable == variable:
-                self._require_id(state, place.table, value)
+                self._require_visible_id(state, place.table, value)
             return value
 
         return {variable: key(variable, value) for variable, value in variables.items()}
 
-    def _require_id(self, state: State, table: str, row_id: str) -> None:
+    def _require_visible_id(self, state: State, table: str, row_id: str) -> None:
         """Raise NotFound if the row is hidden from the client, or is missing and the client cannot see all rows.
 
         Otherwise a handler could respond differently for a missing row, for example with an error about the request's
@@ -153,20 +153,20 @@ class NameResolver(Struct, frozen=True):
         if (is_missing and self.need.resource != "logs") or self._is_hidden(state, table, row_id):
             raise _make_not_found(table, row_id)
 
-    def _resolve_any(self, state: State, table: str, reference: str) -> str:
+    def _resolve_including_hidden(self, state: State, table: str, reference: str) -> str:
         """Resolve `reference` to a key, even if the client may not see that row. Raises InvalidRequest."""
         # Also search the namespaces that the client may only read. Otherwise `delete web` could delete a different
         # `web` from the one that the client sees.
         visible = self.sees(table)
         states = [state] if self.after is None else [state, self.after]
-        known = [map_namespaces(one, table) for one in states]
-        rows = (key for one in states for key in _list_candidates(one, table, visible, reference))
+        known = [make_namespace_lookup(one, table) for one in states]
+        rows = (key for one in states for key in _list_candidate_keys(one, table, visible, reference))
 
         def home(key: str) -> str | None:
             return next((namespace for find in known if (namespace := find(key)) is not None), None)
 
         with _refuse_ambiguity():
-            return resolve_typed_name(home, rows, reference, namespace=self.namespace, sees=visible.holds)
+            return resolve_user_given_name(home, rows, reference, namespace=self.namespace, sees=visible.holds)
 
     def _exists(self, state: State, table: str, key: str) -> bool:
         return key in getattr(state, table) or (self.after is not None and key in getattr(self.after, table))
@@ -215,13 +215,13 @@ class FilterNameResolver(Struct, frozen=True):
         Raises:
             InvalidRequest: several namespaces have a row of this name.
         """
-        home = map_namespaces(self.state, *tables)
-        keys = (key for table in tables for key in _list_candidates(self.state, table, self.reach, reference))
+        home = make_namespace_lookup(self.state, *tables)
+        keys = (key for table in tables for key in _list_candidate_keys(self.state, table, self.reach, reference))
         with _refuse_ambiguity():
             return parse_name_filter(home, keys, reference, namespace=self.namespace, sees=self.reach.holds)
 
 
-def _list_candidates(state: State, table: str, visible: NamespaceScope, reference: str) -> Iterable[str]:
+def _list_candidate_keys(state: State, table: str, visible: NamespaceScope, reference: str) -> Iterable[str]:
     """Return a superset of the keys of the visible rows that `reference` may name."""
     name = short(reference)
     if visible.namespaces is None:

@@ -31,20 +31,20 @@ def resolve_node(state: State, identity: Identity, reference: str) -> str:
     found = [node_id for node_id in state.nodes if strip_id_suffix(node_id) == host]
     # A repeated `node rm web` must not go on to remove web-backup.
     if not found and all(strip_id_suffix(node_id) != host for node_id in state.removed_nodes):
-        found = [node_id for node_id in state.nodes if _is_prefix(reference, node_id)]
+        found = [node_id for node_id in state.nodes if _is_node_id_prefix(reference, node_id)]
     if len(found) > 1:
         raise InvalidRequest(f"node: expected one node, but {reference[:80]!r} matches {format_node_ids(found)}")
     return found[0] if found else reference
 
 
-def resolve_in_query(state: State, identity: Identity, query: Query) -> Query:
+def resolve_nodes_in_query(state: State, identity: Identity, query: Query) -> Query:
     if query.values.keys().isdisjoint(NODE_FIELDS):
         return query
     pairs = query.values.items()
     return Query((name, resolve_node(state, identity, text) if name in NODE_FIELDS else text) for name, text in pairs)
 
 
-def resolve_in_body(state: State, identity: Identity, body: T) -> T:
+def resolve_nodes_in_body(state: State, identity: Identity, body: T) -> T:
     if isinstance(body, Struct) and (names := [name for name in NODE_FIELDS if name in body.__struct_fields__]):
         return replace(body, **{name: _resolve_value(state, identity, getattr(body, name)) for name in names})
     return body
@@ -56,7 +56,7 @@ def _resolve_value(state: State, identity: Identity, value: Any) -> Any:
     return resolve_node(state, identity, value) if isinstance(value, str) else value
 
 
-def _is_prefix(reference: str, node_id: str) -> bool:
+def _is_node_id_prefix(reference: str, node_id: str) -> bool:
     """Return whether `reference` is a prefix of the node ID that does not end inside a number.
 
     For example, node-1 is a different machine from node-10.

@@ -45,15 +45,15 @@ class OrderedKeys:
 
     def _update_from(self, state: State) -> None:
         rows: Map[str, Any] = getattr(state, self._table.name)
-        places = ((key, self._find_place(state, key, rows.get(key))) for key in rows.diff(self._rows))
+        places = ((key, self._compute_sort_position(state, key, rows.get(key))) for key in rows.diff(self._rows))
         moved = {key: place for key, place in places if place != self._places.get(key)}
         if len(moved) > _MAX_INCREMENTAL_CHANGES:
             self._sort_all(moved)
         else:
-            self._move(moved)
+            self._reposition_keys(moved)
         self._rows = rows
 
-    def _find_place(self, state: State, key: str, row: Any) -> tuple[Any, ...] | None:
+    def _compute_sort_position(self, state: State, key: str, row: Any) -> tuple[Any, ...] | None:
         if row is None:
             return None
         find_namespace = self._table.namespace
@@ -66,7 +66,7 @@ class OrderedKeys:
             for name in {None, namespace}:
                 self._lists.setdefault(name, []).append(key)
 
-    def _move(self, moved: dict[str, tuple[Any, ...] | None]) -> None:
+    def _reposition_keys(self, moved: dict[str, tuple[Any, ...] | None]) -> None:
         copies: dict[str | None, list[str]] = {}
 
         def copy_lists(place: tuple[Any, ...]) -> list[list[str]]:

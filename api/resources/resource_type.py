@@ -18,14 +18,14 @@ from api.resources.address_probes import AddressStatusFetcher
 from api.resources.database_probes import DatabaseStatusFetcher
 from api.resources.listing import Listing
 from api.resources.mirror_probes import MirrorStatusFetcher
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.ordered_keys import Rank
 from api.views.domain import DomainRoutes, routes_by_domain
 from api.views.env import without_env_values
-from api.views.namespace import NamespaceItem, namespace_items
-from api.views.pipeline import last_runs
+from api.views.namespace import NamespaceItem, map_readable_namespaces
+from api.views.pipeline import map_latest_runs
 from api.views.stack import apps_by_stack
-from api.views.volume import users_by_volume
+from api.views.volume import map_tasks_by_volume
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.app import App
 from consensus.model.pipeline_run import PipelineRun
@@ -72,7 +72,7 @@ class ReadContext:
     @cached_property
     def volume_users(self) -> Mapping[str, list[str]]:
         """The IDs of the containers that mount each volume."""
-        return users_by_volume(self.state)
+        return map_tasks_by_volume(self.state)
 
     @cached_property
     def stacks(self) -> Mapping[str, Sequence[App]]:
@@ -82,18 +82,18 @@ class ReadContext:
     @cached_property
     def last_pipeline_runs(self) -> Mapping[str, PipelineRun]:
         """The newest run of each pipeline."""
-        return last_runs(self.state)
+        return map_latest_runs(self.state)
 
     @cached_property
     def domains(self) -> Mapping[str, DomainRoutes]:
         """The routes of each domain that the client may see, by domain."""
-        return routes_by_domain(self.state, self.identity.reach(get_read_need("apps")))
+        return routes_by_domain(self.state, self.identity.reach(get_read_permission("apps")))
 
     @cached_property
     def namespaces(self) -> Mapping[str, NamespaceItem]:
         """The namespaces that the client may see, by name."""
-        readable = {table: self.identity.reach(get_read_need(table)) for table in NAMED_TABLES}
-        return namespace_items(self.state, readable)
+        readable = {table: self.identity.reach(get_read_permission(table)) for table in NAMED_TABLES}
+        return map_readable_namespaces(self.state, readable)
 
 
 class ResourceType(Struct, frozen=True, kw_only=True):

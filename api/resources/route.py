@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 from msgspec import Struct
 
 from api.http.parameter import Parameter
-from api.http.responses import Raw, Response, Stream
+from api.http.responses import RawResponse, Response, Stream
 from api.resources.listing import Listing
 from api.resources.subject import Subject
 from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS, Access, RequiredPermission
@@ -55,7 +55,7 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
     method: str
     path: str
     access: Access
-    handler: Callable[[C], Awaitable[Response | Raw | Stream]]
+    handler: Callable[[C], Awaitable[Response | RawResponse | Stream]]
     permission: str = ""
     parameters: tuple[Parameter, ...] = ()
     body: Any = None
@@ -146,7 +146,7 @@ def _compile_path(path: str) -> re.Pattern[str]:
     return re.compile(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", path))
 
 
-def _names_permission(text: str) -> bool:
+def _is_known_permission(text: str) -> bool:
     resource, _, verb = text.partition(":")
     return resource in RESOURCES and verb in VERBS
 
@@ -173,7 +173,7 @@ def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
     for route in routes:
         if not isinstance(route.access, Access):
             raise RouteTableError(f"{route.name} does not say who may use it")
-        if route.access > Access.SELF and not _names_permission(route.permission):
+        if route.access > Access.SELF and not _is_known_permission(route.permission):
             raise RouteTableError(
                 f"{route.name} does not say which permission it needs: got {route.permission!r}, expected one of the"
                 " RESOURCES and VERBS in consensus/authorization/access.py"

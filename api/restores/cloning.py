@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.deploy_engine import clones
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound
-from api.restores.submission import make_restore, read_local_contents, read_point
+from api.restores.submission import collect_live_contents, load_recovery_point, make_restore
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.clone import Clone
 from consensus.model.namespace import short
@@ -26,10 +26,10 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups import stack_backups
-from consensus.queries.backups.clones import is_in_use
-from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
+from consensus.queries.backups.clones import is_namespace_in_use
+from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, allows_unisolated_workloads
 from consensus.queries.stacks.operations import find_conflict
-from consensus.queries.volumes.copy_records import list_active_users
+from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
 
@@ -43,15 +43,15 @@ async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
     The data comes from a recovery point (a stack backup), or from the live volumes if the stack has none.
     """
     state, stack = call.state, clone.source
-    exists = is_in_use(state, stack)
+    exists = is_namespace_in_use(state, stack)
     if not exists and state.backup_policy is None:
         raise NotFound(f"there is no stack {stack!r}")
     if point is not None or not exists or stack_backups.get_stack_backup(state, stack).last_good is not None:
-        found = await read_point(call, stack, point)
+        found = await load_recovery_point(call, stack, point)
         source, contents, volumes, warnings = found.source, found.contents, found.volumes, found.warnings
     else:
         live = _list_live_volumes(state, stack)
-        source, contents = RestoreSource(stack=stack, at_s=call.now_s), await read_local_contents(call, stack)
+        source, contents = RestoreSource(stack=stack, at_s=call.now_s), await collect_live_contents(call, stack)
         volumes = tuple(VolumeRestore(name=short(each.name), source="snapshot", origin=each.name) for each in live)
         warnings = tuple(_warn_about_live_copy(state, live))
     contents, notes = isolate_contents(contents, clone.namespace)
@@ -103,7 +103,7 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
             if each.type == "local"
         },
         secrets={
-            name: replace(_drop_domains(name, saved), labels=relabel(saved.labels))
+            name: replace(_drop_domains_from_settings(name, saved), labels=relabel(saved.labels))
             for name, saved in contents.secrets.items()
         },
         configs={name: replace(saved, labels=relabel(saved.labels)) for name, saved in contents.configs.items()},
@@ -122,9 +122,9 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
     notes = [
         note
         for pair in zip(contents.workloads, isolated.workloads, strict=True)
-        for note in clones.record_changes(*pair)
+        for note in clones.describe_isolation_changes(*pair)
     ]
-    notes += (note for volume in contents.volumes.values() for note in clones.record_volume(volume))
+    notes += (note for volume in contents.volumes.values() for note in clones.describe_volume_isolation(volume))
     omitted = [*contents.omitted, *(f"network policy {name}" for name in contents.policies)]
     omitted += (
         f"the external endpoints of service {name}" for name, each in contents.services.items() if each.endpoints
@@ -132,7 +132,7 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
     return isolated, [*map(str, notes), *([f"not cloned: {', '.join(omitted)}"] if omitted else [])]
 
 
-def _drop_domains(name: str, saved: SavedData) -> SavedData:
+def _drop_domains_from_settings(name: str, saved: SavedData) -> SavedData:
     """Remove the domains from a stack's saved settings.
 
     Otherwise the clone's next deploy would serve production's domains as soon as production stops serving them.
@@ -153,7 +153,7 @@ def _isolate_service(service: Service, target: str) -> Service:
 
 
 def _list_live_volumes(state: State, stack: str) -> list[Volume]:
-    volumes = stack_backups.list_captured_volumes(state, stack)
+    volumes = stack_backups.list_volumes_to_back_up(state, stack)
     unreadable = (stack_backups.explain_unreadable(state, each) for each in volumes)
     claim = find_conflict(state, Step.STACK_BACKUP, stack)
     if obstacle := ("" if claim is None else claim.explain_refusal()) or next(filter(None, unreadable), ""):
@@ -162,7 +162,7 @@ def _list_live_volumes(state: State, stack: str) -> list[Volume]:
 
 
 def _warn_about_live_copy(state: State, volumes: list[Volume]) -> Iterator[str]:
-    used = [each.name for each in volumes if list_active_users(state, each.name)]
+    used = [each.name for each in volumes if list_tasks_using_volume(state, each.name)]
     if len(used) > 1 or not all(is_in_pool(state, name) for name in used):
         yield (
             "the stack has no backup, so its volumes are copied while it runs, and the copy may be inconsistent;"
@@ -172,8 +172,8 @@ def _warn_about_live_copy(state: State, volumes: list[Volume]) -> Iterator[str]:
 
 def _check_isolation(state: State, target: str) -> list[str]:
     """Return a warning if the clone may run without isolation. Raises Conflict if it could not run at all."""
-    nodes = [node for node in state.nodes.values() if node.holds_tasks]
-    if exempt := [node.id for node in nodes if not node.filters_packets and accepts_unguarded(node, target)]:
+    nodes = [node for node in state.nodes.values() if node.has_live_tasks]
+    if exempt := [node.id for node in nodes if not node.filters_packets and allows_unisolated_workloads(node, target)]:
         return [f"the clone is not isolated on {format_node_ids(exempt)}, because of the label {UNGUARDED_LABEL}"]
     if not any(node.filters_packets for node in nodes):
         raise Conflict(

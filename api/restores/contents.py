@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from api.deps import CertificateUploads, SecretValues
-from api.restores.deploys import add_deploy, find_stable_objects
-from api.restores.objects import collect_objects, map_rows
+from api.restores.deploys import add_deploy_state, find_stable_objects
+from api.restores.objects import collect_objects, map_namespace_rows
 from api.restores.settings import save_git_variables
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.certificate import CertificateUnavailable
@@ -56,7 +56,7 @@ def collect_contents(
             instead.
     """
     objects = objects or find_stable_objects(state, namespace)
-    contents = add_deploy(state, collect_objects(state, namespace, objects), objects)
+    contents = add_deploy_state(state, collect_objects(state, namespace, objects), objects)
     omitted = list(contents.omitted)
     records = {STACK_LABEL: objects.files_version, SETTINGS_SECRET: objects.settings_version} if objects else {}
 
@@ -76,9 +76,9 @@ def collect_contents(
         used = {mount.used_version for mount in mounts if mount.name == name}
         deployed = records.get(name, 0) if table == "secrets" else 0
         newest = deployed if deployed in row.versions else row.version
-        return _save_data(keys, state, row, [*sorted(used.intersection(row.versions) - {newest}), newest])
+        return _save_secret_or_config(keys, state, row, [*sorted(used.intersection(row.versions) - {newest}), newest])
 
-    rows = partial(map_rows, state, namespace=namespace)
+    rows = partial(map_namespace_rows, state, namespace=namespace)
     secrets = rows("secrets")
     if records.get(SETTINGS_SECRET) == 0:
         # That deploy predates the stack's first settings.
@@ -96,16 +96,17 @@ def collect_contents(
     return save_git_variables(state, keys.secret_values.open, contents, records.get(SETTINGS_SECRET))
 
 
-def read_value(keys: DecryptionDeps, state: State, row: Versioned, number: int) -> bytes:
+def read_plaintext_version(keys: DecryptionDeps, state: State, row: Versioned, number: int) -> bytes:
     """Return the plaintext of one version of a secret or config file. Raises SecretUnavailable."""
     if isinstance(row, Secret):
         return keys.secret_values.open(state, row.name, number)
     return state.config_versions[version_id(row.name, number)].content
 
 
-def _save_data(keys: DecryptionDeps, state: State, row: Versioned, numbers: list[int]) -> SavedData:
+def _save_secret_or_config(keys: DecryptionDeps, state: State, row: Versioned, numbers: list[int]) -> SavedData:
     versions = (
-        SavedVersion(n, read_value(keys, state, row, n), find_author_permissions(state, row, n)) for n in numbers
+        SavedVersion(n, read_plaintext_version(keys, state, row, n), find_author_permissions(state, row, n))
+        for n in numbers
     )
     saved = SavedData(versions=tuple(versions), description=row.description, labels=row.labels)
     return replace(saved, type=row.type, host=row.host, username=row.username) if isinstance(row, Secret) else saved

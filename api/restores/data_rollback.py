@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound
 from api.restores.host_paths import keep_excluded
-from api.restores.settings import put_settings
-from api.restores.submission import make_restore, read_local_contents, read_point
-from api.stacks.rollbacks import add_deletions, rely_on_mounted_data
+from api.restores.settings import replace_saved_settings
+from api.restores.submission import collect_live_contents, load_recovery_point, make_restore
+from api.stacks.rollbacks import limit_to_mounted_data_authors, mark_newer_objects_deleted
 from api.stacks.settings.rollback import restore_settings
 from consensus.encoding.timestamp import format_utc
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
@@ -44,7 +44,7 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
         )
     local = find_local_point(state, undone)
     if local is not None and local.snapshots and (local.is_complete or is_partial):
-        return await _prepare_local(call, stack, local)
+        return await _prepare_snapshot_rollback(call, stack, local)
     gaps = (
         "; ".join(f"volume {name}: {reason}" for name, reason in local.missing.items()) if local else "none was taken"
     )
@@ -55,7 +55,7 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
     if state.backup_policy is None or is_partial:
         raise Conflict(f"{lack}{'' if is_partial else ', and backups are not set up'}. {remedy}")
     try:
-        row = await prepare_from_backup(call, stack, format_utc(math.floor(undone[0].created_at_s)))
+        row = await prepare_rollback_from_backup(call, stack, format_utc(math.floor(undone[0].created_at_s)))
     except NotFound as error:
         raise Conflict(f"{lack}, and {error.message}. {remedy}") from error
     return replace(row, warnings=(f"using a backup, because {lack}", *row.warnings))
@@ -73,8 +73,8 @@ def _find_later_restore(state: State, undone: Sequence[StackDeploy]) -> int:
     return row.number if row is not None and (row.swapped_at_s or 0.0) >= undone[-1].created_at_s else 0
 
 
-async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:
-    found = await read_point(call, stack, point)
+async def prepare_rollback_from_backup(call: Call, stack: str, point: str) -> Restore:
+    found = await load_recovery_point(call, stack, point)
     return make_restore(
         call,
         kind="rollback",
@@ -88,13 +88,13 @@ async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:
     )
 
 
-async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
-    objects = add_deletions(call.state, stack, local.objects)
-    rely_on_mounted_data(call, stack, objects)
+async def _prepare_snapshot_rollback(call: Call, stack: str, local: LocalPoint) -> Restore:
+    objects = mark_newer_objects_deleted(call.state, stack, local.objects)
+    limit_to_mounted_data_authors(call, stack, objects)
     restored = await restore_settings(call, stack, objects)
-    contents = await read_local_contents(call, stack, restored.objects)
+    contents = await collect_live_contents(call, stack, restored.objects)
     if restored.settings is not None:
-        contents = put_settings(contents, restored.settings, call.author.rights)
+        contents = replace_saved_settings(contents, restored.settings, call.author.rights)
     # Other apps and jobs of the namespace keep running.
     apps = {name: spec for name, spec in contents.apps.items() if name in objects.apps}
     jobs = {name: spec for name, spec in contents.jobs.items() if name in objects.jobs}

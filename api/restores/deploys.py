@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_migrations import list_migrations
-from consensus.apply.stack_objects import capture_stable, list_rows
+from consensus.apply.stack_objects import capture_stable_members, list_stack_members
 from consensus.model.namespace import short
 from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -16,7 +16,7 @@ from consensus.model.stack_contents import StackContents
 from consensus.model.stack_deploy import MigrationStatus, SavedDeploy, StackDeployStatus
 from consensus.queries.stacks.migrations import list_running_migrations
 from consensus.queries.stacks.stack_deploys import find_open_deploy, list_deploys, list_replicas
-from consensus.queries.stacks.stack_rendering import list_unapplied
+from consensus.queries.stacks.stack_rendering import list_unapplied_changes
 from consensus.store.state import State
 
 
@@ -28,9 +28,9 @@ def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
     row = state.stack_states.get(stack)
     if row is None or row.baseline is None:
         return None
-    stable = capture_stable(state, stack)
+    stable = capture_stable_members(state, stack)
     apps, jobs, policies = (
-        {short(each.name): each for each in list_rows(state, table, stack)}
+        {short(each.name): each for each in list_stack_members(state, table, stack)}
         for table in ("apps", "jobs", "network_policies")
     )
     paused = {
@@ -46,7 +46,7 @@ def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
     )
 
 
-def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects | None) -> StackContents:
+def add_deploy_state(state: State, contents: StackContents, objects: ReplacedObjects | None) -> StackContents:
     """Add the stack's current deploy and the state of its migrations to `contents`.
 
     `objects` are the apps and jobs of the last successful deploy, if `contents` holds those instead of the live apps
@@ -63,8 +63,8 @@ def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects |
         runs = (pair for each in list_deploys(state, stack) for pair in each.migrations.items())
         last = {name: each.status for name, each in runs if each.status is not MigrationStatus.PENDING}
         interrupted.update(name for name, status in last.items() if status is MigrationStatus.UNKNOWN)
-    outdated = _list_outdated(state, contents, set(() if objects is None else objects.completed))
-    applied = row.rendering and replace(row.rendering, unapplied=list_unapplied(state, stack))
+    outdated = _list_superseded_one_shots(state, contents, set(() if objects is None else objects.completed))
+    applied = row.rendering and replace(row.rendering, unapplied=list_unapplied_changes(state, stack))
     contents = replace(contents, rendering=applied if objects is None else objects.rendering)
     return replace(contents, deploy=saved, completed=tuple(sorted(outdated)), interrupted=tuple(sorted(interrupted)))
 
@@ -79,15 +79,15 @@ def skip_migrations(row: Restore, contents: StackContents) -> Restore:
     return replace(row, completed=names, warnings=(*row.warnings, *warnings))
 
 
-def _list_outdated(state: State, contents: StackContents, succeeded: set[str]) -> Iterator[str]:
+def _list_superseded_one_shots(state: State, contents: StackContents, succeeded: set[str]) -> Iterator[str]:
     """Yield the saved one-shot services, such as migrations, that a newer version has superseded.
 
     They might fail on the data that the newer version left behind.
     """
-    for app in list_rows(state, "apps", contents.namespace):
+    for app in list_stack_members(state, "apps", contents.namespace):
         if (spec := contents.apps.get(name := short(app.name))) is None:
             continue
-        if app.rollout or replace(spec, replicas=app.spec.replicas) != as_written(state, app.spec, pins=True):
+        if app.rollout or replace(spec, replicas=app.spec.replicas) != to_user_facing_spec(state, app.spec, pins=True):
             if name in succeeded:
                 yield name
         elif any(task.is_restored for task in list_replicas(state, app)):

@@ -8,15 +8,20 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
-from consensus.model.backup_selection import list_patterns, make_filter, overlaps, split_choice
+from consensus.model.backup_selection import (
+    list_exclusion_patterns,
+    make_exclusion_filter,
+    paths_overlap,
+    split_node_and_path,
+)
 from consensus.model.mounts import normalize_path
 from consensus.model.path_patterns import PatternError
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import PathRestore, VolumeRestore
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backups.host_path_backups import NoHolder, find_holder, map_mounted
+from consensus.queries.backups.host_path_backups import NoHolder, find_host_path_node, map_host_paths_to_nodes
 from consensus.queries.backups.restores import find_volume, has_data
-from consensus.queries.backups.stack_backups import get_stack_backup, list_volume_patterns
+from consensus.queries.backups.stack_backups import get_stack_backup, list_exclude_patterns
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -24,10 +29,10 @@ from consensus.store.state import State
 def authorise_host_paths(call: Call, field: str) -> None:
     """Raise PermissionDenied unless the user has node access, since the daemon accesses host paths as root."""
     if not call.author.may_change_nodes:
-        raise PermissionDenied(f"{field}: host paths need permission {call.author.lacked_permission}")
+        raise PermissionDenied(f"{field}: host paths need permission {call.author.missing_permission_text}")
 
 
-def plan_paths(
+def plan_host_path_restores(
     state: State, point: RecoveryPoint, contents: StackContents, choices: Sequence[str]
 ) -> tuple[PathRestore, ...]:
     """Plan the restore of each host path in `choices`. Raises InvalidRequest and Conflict."""
@@ -37,15 +42,19 @@ def plan_paths(
         normalize_path(each.path) for each in contents.volumes.values() if each.type == "hostpath" and each.path
     )
     for choice in choices:
-        path = split_choice(choice)[1]
-        if (entry := entries.get(path)) is None or path not in mounted | map_mounted(state, point.name).keys():
+        path = split_node_and_path(choice)[1]
+        if (entry := entries.get(path)) is None or path not in mounted | map_host_paths_to_nodes(
+            state, point.name
+        ).keys():
             has = ", ".join(sorted(entries)) or "it has none"
             raise InvalidRequest(f"host_paths: expected a host path of recovery point {point.id} ({has}), got {path!r}")
         try:
-            node_id = find_holder(state, point.name, choice, entry.node)
+            node_id = find_host_path_node(state, point.name, choice, entry.node)
         except NoHolder as error:
             raise Conflict(f"host path {path}: {error}") from None
-        keeps = _list_keeps(entry, list_patterns(get_stack_backup(state, point.name).settings.exclude, path))
+        keeps = _list_kept_file_patterns(
+            entry, list_exclusion_patterns(get_stack_backup(state, point.name).settings.exclude, path)
+        )
         planned.append(
             PathRestore(
                 path=path, node_id=node_id, is_file=entry.is_file, size_bytes=entry.data.size_bytes, keeps=keeps
@@ -60,26 +69,30 @@ def keep_excluded(state: State, point: RecoveryPoint, volumes: Sequence[VolumeRe
     for each in volumes:
         volume = find_volume(state, point.name, each.name)
         if volume is not None and has_data(state, volume) and each.source == "archive":
-            each = replace(each, keeps=_list_keeps(entries[each.name], list_volume_patterns(state, volume)))
+            each = replace(
+                each, keeps=_list_kept_file_patterns(entries[each.name], list_exclude_patterns(state, volume))
+            )
         planned.append(each)
     return tuple(planned)
 
 
-def _list_keeps(entry: VolumeEntry, present: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
+def _list_kept_file_patterns(entry: VolumeEntry, present: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
     keeps = tuple(dict.fromkeys(filter(None, (entry.excludes, present))))
     try:
-        make_filter(*keeps)
+        make_exclusion_filter(*keeps)
     except PatternError as error:
         raise Conflict(f"the exclusions of {entry.host_path or entry.name} are invalid: {error}") from None
     return keeps
 
 
-def warn_about_paths(state: State, point: RecoveryPoint, paths: Sequence[PathRestore]) -> Iterator[str]:
+def warn_about_host_paths(state: State, point: RecoveryPoint, paths: Sequence[PathRestore]) -> Iterator[str]:
     for path in sorted({each.host_path for each in point.volumes} - {"", *(each.path for each in paths)}):
         yield f"host path {path} is in the recovery point, but only `--host-path {path}` restores it"
     for each in paths:
         sources = (
-            path for path in state.list_terms(lookups.SPECS_BY_HOST_PATH) if overlaps(normalize_path(path), each.path)
+            path
+            for path in state.list_terms(lookups.SPECS_BY_HOST_PATH)
+            if paths_overlap(normalize_path(path), each.path)
         )
         keys = state.find(lookups.SPECS_BY_HOST_PATH, *(path for path in sources if normalize_path(path) != "/"))
         if others := sorted({state.specs[key].namespace for key in keys} - {point.name}):

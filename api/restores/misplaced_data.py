@@ -10,7 +10,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced, has_secret_in_data_directory, move_back
+from consensus.model.misplaced_data import find_misplaced_directory, has_secret_in_data_directory, restore_original_path
 from consensus.model.mounts import DataMount
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_contents import StackContents
@@ -18,7 +18,7 @@ from consensus.model.stack_contents import StackContents
 C = TypeVar("C", AppSpec, SideContainer)
 
 
-def repair_directories(contents: StackContents) -> tuple[StackContents, list[str]]:
+def repair_data_directories(contents: StackContents) -> tuple[StackContents, list[str]]:
     """Return `contents` with the original data directories restored, and a warning for each one repaired."""
     warnings: list[str] = []
 
@@ -27,13 +27,13 @@ def repair_directories(contents: StackContents) -> tuple[StackContents, list[str
         return b"" if saved is None else saved.get_value(mount.used_version)
 
     def repair(container: C) -> C:
-        if (found := find_misplaced(container, read)) is None:
+        if (found := find_misplaced_directory(container, read)) is None:
             return container
         warnings.append(
             f"{container.name} wrote outside its volume when this data was saved, so its writes since a secret variable"
             f" moved it may be missing; it uses {found.original} again"
         )
-        return move_back(container, found)
+        return restore_original_path(container, found)
 
     damaged = {name: spec for name, spec in contents.apps.items() if has_secret_in_data_directory(spec)}
     apps = {name: repair(spec).map_side_containers(repair) for name, spec in damaged.items()}

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.anonymous_volume import SlotVolumes
 from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.cluster_image import ClusterImage
@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.service import Service
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backups.restores import is_finished
+from consensus.queries.backups.restores import is_completed_standalone_app
 from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -24,7 +24,7 @@ from consensus.store.tables import list_keys
 T = TypeVar("T")
 
 
-def map_rows(state: State, table: str, namespace: str) -> dict[str, Any]:
+def map_namespace_rows(state: State, table: str, namespace: str) -> dict[str, Any]:
     """Return a namespace's rows in `table`, keyed by unqualified name."""
     return {short(key): getattr(state, table)[key] for key in list_keys(state, table, namespace)}
 
@@ -33,51 +33,57 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
     """Return a namespace's contents without confidential fields. If given, `objects` override the live objects."""
     objects = objects or ReplacedObjects()
     apps, jobs = (
-        {name: row for name, row in map_rows(state, table, namespace).items() if HOOK_LABEL not in row.spec.labels}
+        {
+            name: row
+            for name, row in map_namespace_rows(state, table, namespace).items()
+            if HOOK_LABEL not in row.spec.labels
+        }
         for table in ("apps", "jobs")
     )
     contents = StackContents(
         namespace=namespace,
         tenant=state.tenant_by_namespace.get(namespace, ""),
-        apps=_overlay({name: as_written(state, app.spec, pins=True) for name, app in apps.items()}, objects.apps),
-        jobs=_overlay({name: as_written(state, job.spec) for name, job in jobs.items()}, objects.jobs),
-        policies=_overlay(map_rows(state, "network_policies", namespace), objects.policies),
+        apps=_apply_overrides(
+            {name: to_user_facing_spec(state, app.spec, pins=True) for name, app in apps.items()}, objects.apps
+        ),
+        jobs=_apply_overrides({name: to_user_facing_spec(state, job.spec) for name, job in jobs.items()}, objects.jobs),
+        policies=_apply_overrides(map_namespace_rows(state, "network_policies", namespace), objects.policies),
     )
     keys = {name: app.name for name, app in apps.items() if name in contents.apps}
     mounted = {mount.name for spec in contents.workloads for mount in spec.all_volumes}
     volumes = {
         name: row
-        for name, row in map_rows(state, "volumes", namespace).items()
+        for name, row in map_namespace_rows(state, "volumes", namespace).items()
         if not row.snapshot and (row.type != "folder" or name in mounted)
     }
-    policies = _select(state.volume_policies, {name: row.name for name, row in volumes.items()})
+    policies = _select_rows_by_name(state.volume_policies, {name: row.name for name, row in volumes.items()})
     contents = replace(
         contents,
         volumes={name: replace(row, name=name, access=None, cloned_from=None) for name, row in volumes.items()},
         volume_policies={name: replace(row, volume=name) for name, row in policies.items()},
         services=dict(list_services(state, namespace)),
         anonymous_volumes={
-            name: {key: _shorten(slot) for key, slot in row.slots.items()}
-            for name, row in _select(state.app_volumes, keys).items()
+            name: {key: _unqualify_slot_volumes(slot) for key, slot in row.slots.items()}
+            for name, row in _select_rows_by_name(state.app_volumes, keys).items()
         },
         databases={
             name: replace(row.data, volume=short(row.data.volume))
-            for name, row in _select(state.databases, keys).items()
+            for name, row in _select_rows_by_name(state.databases, keys).items()
             if row.data is not None
         },
-        stopped={name: row.replicas for name, row in _select(state.stopped_apps, keys).items()},
-        finished=tuple(name for name in keys if is_finished(state, apps[name].spec)),
+        stopped={name: row.replicas for name, row in _select_rows_by_name(state.stopped_apps, keys).items()},
+        finished=tuple(name for name in keys if is_completed_standalone_app(state, apps[name].spec)),
         paused=tuple(name for name, job in jobs.items() if job.is_paused),
         confined=tuple(name for name, row in (apps | jobs).items() if row.confined),
         guarded=tuple(name for name, row in volumes.items() if row.is_guarded),
         pages={name: apps[name].pages for name in keys if apps[name].pages},
         backup_settings=get_stack_backup(state, namespace).settings,
-        omitted=list_omitted(state, namespace),
+        omitted=list_omitted_objects(state, namespace),
     )
-    return replace(contents, images=tuple(_list_images(state, contents)))
+    return replace(contents, images=tuple(_list_used_cluster_images(state, contents)))
 
 
-def list_omitted(state: State, namespace: str) -> tuple[str, ...]:
+def list_omitted_objects(state: State, namespace: str) -> tuple[str, ...]:
     """List the objects that a recovery point omits: pipelines and backup schedules.
 
     They act outside the cluster on behalf of their owner, and so belong to the cluster's own state.
@@ -86,28 +92,28 @@ def list_omitted(state: State, namespace: str) -> tuple[str, ...]:
     return tuple(f"{noun} {short(key)}" for table, noun in nouns.items() for key in list_keys(state, table, namespace))
 
 
-def _select(rows: Mapping[str, T], keys: Mapping[str, str]) -> dict[str, T]:
+def _select_rows_by_name(rows: Mapping[str, T], keys: Mapping[str, str]) -> dict[str, T]:
     return {name: rows[key] for name, key in keys.items() if key in rows}
 
 
-def _overlay(present: Mapping[str, T], other: Mapping[str, T | None]) -> dict[str, T]:
+def _apply_overrides(present: Mapping[str, T], other: Mapping[str, T | None]) -> dict[str, T]:
     return {name: row for name, row in {**present, **other}.items() if row is not None}
 
 
-def _shorten(slot: SlotVolumes) -> SlotVolumes:
+def _unqualify_slot_volumes(slot: SlotVolumes) -> SlotVolumes:
     used, unused = (tuple(replace(each, volume=short(each.volume)) for each in of) for of in (slot.used, slot.unused))
     return replace(slot, used=used, unused=unused)
 
 
 def list_services(state: State, namespace: str) -> Iterator[tuple[str, Service]]:
-    for name, row in map_rows(state, "services", namespace).items():
+    for name, row in map_namespace_rows(state, "services", namespace).items():
         weights = {short(app): weight for app, weight in row.weights.items()}
         saved = replace(row, name=name, created_at_s=0.0, virtual_ip="", weights=weights)
         if saved != Service(name=name, namespace=namespace, created_at_s=0.0):
             yield name, saved
 
 
-def _list_images(state: State, contents: StackContents) -> Iterator[ClusterImage]:
+def _list_used_cluster_images(state: State, contents: StackContents) -> Iterator[ClusterImage]:
     names = [image for spec in contents.workloads for image in images_of(spec)]
     names += (volume.image for volume in contents.volumes.values() if volume.type == "folder")
     used = {held.digest for name in names if (held := state.find_held_image(name, contents.namespace))}

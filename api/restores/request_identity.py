@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.auth.deploy_identity import identify_author, identify_recovery
+from api.auth.deploy_identity import build_author_identity, build_rollback_identity
 from api.dispatch.call import Call, Services
 from api.stacks.deploy_steps import make_stack_call
 from consensus.model.restore import Restore
@@ -14,7 +14,7 @@ from consensus.queries.backups.restore_progress import SYSTEM
 
 def make_system_call(services: Services, stack: str) -> Call:
     """Return a request made by the cluster itself, which has all permissions."""
-    identity = identify_recovery(services.deps.replica.state, StackDeploy(stack=stack, number=0, author=SYSTEM))
+    identity = build_rollback_identity(services.deps.replica.state, StackDeploy(stack=stack, number=0, author=SYSTEM))
     return make_stack_call(services, stack, "restores", replace(identity, login="restore"))
 
 
@@ -27,9 +27,9 @@ def make_author_call(services: Services, row: Restore) -> Call:
         return make_system_call(services, row.stack)
     state, deploy = services.deps.replica.state, StackDeploy(stack=row.stack, number=row.number, author=row.author)
     if row.is_automatic:
-        identity = identify_recovery(state, deploy)
+        identity = build_rollback_identity(state, deploy)
     else:
-        identity = identify_author(state, deploy, services.deps.now_s())
+        identity = build_author_identity(state, deploy, services.deps.now_s())
     return make_stack_call(
         services, row.stack, f"restores/{row.number}", replace(identity, login=f"restore:{row.number}")
     )

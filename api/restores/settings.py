@@ -7,7 +7,13 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.settings_store import DESCRIPTION, SettingsStore, find_git_config, open_store, plan_view
+from api.deploy_engine.settings_store import (
+    DESCRIPTION,
+    SettingsStore,
+    find_git_config,
+    open_store,
+    plan_pipeline_variable_sync,
+)
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Unavailable
 from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
@@ -29,7 +35,7 @@ def save_git_variables(
     `contents`, or None for the newest. Raises SecretUnavailable.
     """
     stack, saved = contents.namespace, contents.secrets.get(SETTINGS_SECRET)
-    if state.feature_level < ONE_VARIABLE_STORE or stack in state.previews or _is_omitted(contents):
+    if state.feature_level < ONE_VARIABLE_STORE or stack in state.previews or _are_settings_omitted(contents):
         return contents
     # Damaged settings are saved as they are.
     with suppress(Conflict):
@@ -38,7 +44,7 @@ def save_git_variables(
         settings = store.read(version) if version is not None and is_stored else store.read_newest()
         if saved is not None or settings != StackSettings():
             rights = "namespaces" if pipeline is None else pipeline.author_rights
-            return _put_data(contents, _encode_whole(settings), rights)
+            return _set_settings_secret(contents, _encode_with_all_variables(settings), rights)
     return contents
 
 
@@ -48,7 +54,7 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
     If no settings were saved, the current ones are removed, because the restored services lack them. Raises ApiError.
     """
     saved = contents.secrets.get(SETTINGS_SECRET)
-    if call.state.feature_level < STACK_SETTINGS or _is_omitted(contents):
+    if call.state.feature_level < STACK_SETTINGS or _are_settings_omitted(contents):
         return contents, []
     try:
         store = open_store(call, stack)
@@ -57,28 +63,28 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
         store = SettingsStore(call.state, lambda *_: encode_settings(StackSettings()), stack)
     if saved is None and store.row is None and find_git_config(call.state, stack) is None:
         return contents, []
-    settings = store.read_saved(None if saved is None else saved.get_value())
-    view = plan_view(call.state, stack, settings, contents.secrets)
+    settings = store.read_from_backup(None if saved is None else saved.get_value())
+    view = plan_pipeline_variable_sync(call.state, stack, settings, contents.secrets)
     if saved is not None or store.row is not None or view:
-        contents = _put_data(contents, store.encode(settings), call.author.rights)
+        contents = _set_settings_secret(contents, store.encode(settings), call.author.rights)
     return contents, [PlannedChange("pipeline", stack, "update", operation) for operation in view.values()]
 
 
-def put_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:
+def replace_saved_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:
     """Return `contents` with its saved stack settings replaced by `settings`."""
     others = {name: each for name, each in contents.secrets.items() if name != SETTINGS_SECRET}
-    return _put_data(replace(contents, secrets=others), _encode_whole(settings), rights)
+    return _set_settings_secret(replace(contents, secrets=others), _encode_with_all_variables(settings), rights)
 
 
-def _encode_whole(settings: StackSettings) -> bytes:
+def _encode_with_all_variables(settings: StackSettings) -> bytes:
     return encode_settings(replace(settings, has_all_variables=True))
 
 
-def _is_omitted(contents: StackContents) -> bool:
+def _are_settings_omitted(contents: StackContents) -> bool:
     return f"secret {SETTINGS_SECRET}" in contents.omitted
 
 
-def _put_data(contents: StackContents, data: bytes, rights: AuthorRights) -> StackContents:
+def _set_settings_secret(contents: StackContents, data: bytes, rights: AuthorRights) -> StackContents:
     """Return `contents` with `data` as the newest version of the settings.
 
     `rights` are the author's permissions to record if no settings were saved before.

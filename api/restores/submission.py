@@ -18,7 +18,7 @@ from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.restores.contents import collect_contents
 from api.restores.forecast import warn_about_blockers, warn_about_lost_nodes
 from api.restores.selection import explain_ambiguous_point, has_same_owner
@@ -27,21 +27,21 @@ from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginRestore
 from consensus.log.features import RESTORES
 from consensus.model.ownership import Person
-from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess, find_time_limit
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess, parse_selector_cutoff
 from consensus.model.restore import Restore, RestoreKind, RestoreSource, VolumeRestore
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
-from consensus.outcomes import refuse_level
-from consensus.queries.backups.backup_images import describe_gaps, list_external_images
+from consensus.outcomes import refuse_feature_level
+from consensus.queries.backups.backup_images import describe_missing_contents, list_external_images
 from consensus.queries.backups.restore_progress import SYSTEM
 from consensus.queries.backups.restores import find_newest_restore, find_volume, has_data, list_point_volumes
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_history import describe_reverted_deploys
 from consensus.queries.volumes.architectures import find_architecture, warn_of_restore
 from consensus.store.state import State
-from runtime.backups.clusters.choice import read_choice
+from runtime.backups.clusters.choice import read_cluster_choice
 
 _VOLUME_CHECK_TIMEOUT_S = 10.0
 _REPLACE_DATA = RequiredPermission(Access.OPERATE, "volumes:update")
@@ -69,13 +69,13 @@ def authorise_restore(call: Call, stack: str) -> None:
 
     A restore replaces the stack's data, and gives its containers secrets that may have been deleted since.
     """
-    for need in (VIEW_ENV, _REPLACE_DATA, get_read_need("secrets")):
+    for need in (VIEW_ENV, _REPLACE_DATA, get_read_permission("secrets")):
         call.identity.authorise_in(need, stack)
     if call.state.feature_level < RESTORES:
-        raise translate_refusal(refuse_level(call.state.feature_level, RESTORES))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, RESTORES))
 
 
-async def read_point(
+async def load_recovery_point(
     call: Call,
     stack: str,
     wanted: str | None,
@@ -92,14 +92,16 @@ async def read_point(
     call.identity.authorise_in(_READ_BACKUPS, stack)
     try:
         with use_repository(call, access) as repository:
-            listing, is_by_time = await repository.list_points(stack), find_time_limit(wanted) is not None
-            choice = await read_choice(repository, listing.points, call.state.cluster if access is None else None)
+            listing, is_by_time = await repository.list_points(stack), parse_selector_cutoff(wanted) is not None
+            choice = await read_cluster_choice(
+                repository, listing.points, call.state.cluster if access is None else None
+            )
             points = choice.select(listing.points) if is_by_time else listing.points
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             point = replace(listing, points=points).select(wanted)
             skipped = list[str]()
-            if (limit_s := find_time_limit(wanted)) is not None:
+            if (limit_s := parse_selector_cutoff(wanted)) is not None:
                 skipped = await repository.warn_of_absent(stack, point.incarnation, point.id, limit_s)
             if not salvages:
                 await repository.check_manifest(point)
@@ -115,7 +117,7 @@ async def read_point(
         raise NotFound(f"stack {stack!r}: {error}") from error
     except msgspec.DecodeError as error:
         raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
-    _require_within(contents, stack)
+    _validate_contents_namespace(contents, stack)
     is_admin = call.identity.reach(VIEW_ENV).everywhere
     if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not is_admin:
         raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
@@ -127,7 +129,10 @@ async def read_point(
         stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access, salvages=salvages
     )
     visible = [each for each in listing.points if is_admin or has_same_owner(call.state, each)]
-    warnings = [*_list_gaps(point, contents), *warn_of_restore(point, partial(_list_architectures, call.state, stack))]
+    warnings = [
+        *_warn_about_missing_data(point, contents),
+        *warn_of_restore(point, partial(_list_architectures, call.state, stack)),
+    ]
     if is_by_time and (alternatives := choice.describe_alternatives(point, visible)):
         warnings.append(alternatives)
     return LoadedRecoveryPoint(
@@ -140,7 +145,7 @@ async def read_point(
     )
 
 
-async def read_local_contents(call: Call, stack: str, objects: ReplacedObjects | None = None) -> StackContents:
+async def collect_live_contents(call: Call, stack: str, objects: ReplacedObjects | None = None) -> StackContents:
     """Return the contents that a recovery point made now would hold. `objects` override the live objects."""
     authorise_restore(call, stack)
     try:
@@ -157,12 +162,12 @@ def _list_architectures(state: State, stack: str, name: str) -> set[str]:
     return {find_architecture(state, node.id) for node in state.nodes.values() if node.schedulable}
 
 
-def _list_gaps(point: RecoveryPoint, contents: StackContents) -> Iterator[str]:
-    yield from describe_gaps(point, list_external_images(contents))
+def _warn_about_missing_data(point: RecoveryPoint, contents: StackContents) -> Iterator[str]:
+    yield from describe_missing_contents(point, list_external_images(contents))
     yield from dict.fromkeys(f"the recovery point: {each.warning}" for each in point.volumes if each.warning)
 
 
-def _require_within(contents: StackContents, stack: str) -> None:
+def _validate_contents_namespace(contents: StackContents, stack: str) -> None:
     """Raise Conflict unless all objects in `contents` belong to `stack`, and its backup settings are valid.
 
     A repository is untrusted input, and must not choose which objects an admin's restore changes.
@@ -171,13 +176,13 @@ def _require_within(contents: StackContents, stack: str) -> None:
         for name, row in rows.items():
             if (row.name, row.namespace) != (name, stack):
                 raise Conflict(f"the recovery point is invalid: {name!r} is not an object of namespace {stack!r}")
-    for field, problem in contents.backup_settings.list_problems(contents.backup_settings.named_volumes):
+    for field, problem in contents.backup_settings.list_problems(contents.backup_settings.excluded_volume_names):
         raise Conflict(f"the recovery point is invalid: backup setting {field}: {problem}")
     if contents.namespace != stack:
         raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")
 
 
-def add_latest_commits(state: State, found: LoadedRecoveryPoint) -> tuple[VolumeRestore, ...]:
+def enable_wal_replay_for_lost(state: State, found: LoadedRecoveryPoint) -> tuple[VolumeRestore, ...]:
     """Return the volume restores, set to replay the WAL archive for databases whose data is lost.
 
     For data that still exists, replaying the archived commits would repeat the damage that the restore is meant to
@@ -188,7 +193,7 @@ def add_latest_commits(state: State, found: LoadedRecoveryPoint) -> tuple[Volume
     return tuple(replace(each, replays_wal=each.name in lost and each.source == "archive") for each in found.volumes)
 
 
-def name_author(call: Call) -> DeployAuthor | None:
+def make_restore_author(call: Call) -> DeployAuthor | None:
     person = Person(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
     author = DeployAuthor(person=person, username=call.identity.username, rights=call.author.rights)
     return None if person == SYSTEM.person else author
@@ -203,11 +208,11 @@ def make_restore(
     volumes: Sequence[VolumeRestore],
     warnings: Sequence[str] = (),
 ) -> Restore:
-    _require_within(contents, contents.namespace)
+    _validate_contents_namespace(contents, contents.namespace)
     return Restore(
         stack=contents.namespace,
         kind=kind,
-        author=name_author(call),
+        author=make_restore_author(call),
         source=source,
         volumes=tuple(volumes),
         contents=seal_contents(contents, call.deps.seal),

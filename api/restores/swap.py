@@ -17,7 +17,7 @@ from nacl.exceptions import CryptoError
 
 from api.deploy_engine.changes import PlannedChange, plan_changes
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.execution import list_steps
+from api.deploy_engine.execution import list_named_operations
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.second_writers import check_writers
 from api.deps import CertificateRefused
@@ -26,10 +26,10 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
 from api.restores.host_paths import authorise_host_paths
-from api.restores.misplaced_data import repair_directories
-from api.restores.objects import list_omitted, list_services, map_rows
+from api.restores.misplaced_data import repair_data_directories
+from api.restores.objects import list_omitted_objects, list_services, map_namespace_rows
 from api.restores.settings import plan_saved_settings
-from api.restores.values import ValuePlan
+from api.restores.values import SecretAndConfigPlan
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.authorization.access import Access, RequiredPermission
@@ -42,8 +42,8 @@ from consensus.model.restore import Restore
 from consensus.model.service import Service, ServiceChange
 from consensus.model.stack_contents import StackContents, seal_contents, unseal_contents
 from consensus.outcomes import Refusal
-from consensus.queries.backups.restores import is_finished, list_removed
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.backups.restores import is_completed_standalone_app, list_workloads_to_delete
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 _CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")
@@ -62,7 +62,7 @@ async def dry_run_swap(call: Call, row: Restore, begin: Sequence[AnyCommand] = (
     """
     first: list[AnyCommand] = [*begin, BeginSwap(row.id, row.version)]
     plan = await _plan(call, row, first)
-    steps = list_steps(plan.changes)
+    steps = list_named_operations(plan.changes)
     await dry_run_atomically(
         call, [each for _, each in steps], [title for title, _ in steps], applied=True, first=first
     )
@@ -79,7 +79,7 @@ async def commit_swap(call: Call, row: Restore) -> None:
         jobs = {name: spec for name, spec in present.jobs.items() if name not in row.spared}
         previous = seal_contents(replace(present, apps=apps, jobs=jobs), call.deps.seal)
     plan = await _plan(call, row, first)
-    steps, last = list_steps(plan.changes), [FinishSwap(row.id, previous, tuple(plan.warnings))]
+    steps, last = list_named_operations(plan.changes), [FinishSwap(row.id, previous, tuple(plan.warnings))]
     titles = [*(title for title, _ in steps), "data"]
     await run_atomically(call, [each for _, each in steps], titles=titles, first=first, last=last)
 
@@ -95,11 +95,11 @@ async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPl
     except CryptoError as error:
         raise Conflict("the secrets of the restore were encrypted with a key that this node lacks") from error
     contents, view = plan_saved_settings(call, row.stack, contents)
-    contents, warnings = repair_directories(contents)
+    contents, warnings = repair_data_directories(contents)
     certificates = {}
     for name, pem in contents.certificates.items():
         # Keep an existing certificate, since it may have been renewed since the backup.
-        if find_row(call.state, "certificates", row.stack, name) is None:
+        if find_row_by_name(call.state, "certificates", row.stack, name) is None:
             try:
                 await call.deps.certificates.read(pem.chain, pem.key)
                 certificates[name] = pem
@@ -124,8 +124,8 @@ class _Planner:
         if isinstance(outcome := apply_command(self._draft, command), Refusal):
             raise translate_refusal(outcome)
 
-    def _find(self, table: str, name: str) -> Any:
-        return find_row(self._state, table, self._stack, name)
+    def _find_stack_row(self, table: str, name: str) -> Any:
+        return find_row_by_name(self._state, table, self._stack, name)
 
     def _request(self, method: str, path: str, body: object = None) -> Operation:
         return Operation(method, f"{path}?namespace={self._stack}", msgspec.to_builtins(body))
@@ -134,11 +134,11 @@ class _Planner:
         for command in first:
             self._preview(command)
         deletions = list(self._plan_deletions())
-        values = ValuePlan(self._call.deps, self._state, self._contents, self._call.author.rights)
+        values = SecretAndConfigPlan(self._call.deps, self._state, self._contents, self._call.author.rights)
         wanted = DesiredObjects(
-            apps={spec.name: values.renumber(spec) for spec in self._list_apps()},
-            jobs={spec.name: values.renumber(spec) for spec in self._list_jobs()},
-            policies=self._choose_policies(),
+            apps={spec.name: values.renumber_mount_versions(spec) for spec in self._list_apps()},
+            jobs={spec.name: values.renumber_mount_versions(spec) for spec in self._list_jobs()},
+            policies=self._choose_network_policies(),
             certificates=self._contents.certificates,
             volumes={},
             secrets={},
@@ -152,13 +152,13 @@ class _Planner:
         self._warnings += check_writers(self._call.state, self._stack, [*deletions, *planned])
         self._warnings += warn_of_lost_routes(self._call.state, self._stack, [*deletions, *planned], "restore")
         for each in planned:
-            if (each.kind, each.verb) == ("app", "none") and values.renews(wanted.apps[each.name]):
+            if (each.kind, each.verb) == ("app", "none") and values.changes_mounted_value(wanted.apps[each.name]):
                 update = self._request("PUT", f"/apps/{each.name}", wanted.apps[each.name])
                 changes.append(PlannedChange("app", each.name, "update", update))
             elif each.verb not in ("none", "run"):
-                changes.append(each.complete_body(lambda spec: spec))
+                changes.append(each.with_spec_as_body(lambda spec: spec))
         changes += self._plan_service_settings()
-        if lacking := sorted(set(self._contents.omitted) - set(list_omitted(self._state, self._stack))):
+        if lacking := sorted(set(self._contents.omitted) - set(list_omitted_objects(self._state, self._stack))):
             self._warnings.append(f"not part of a stack's backup, so not restored: {', '.join(lacking)}")
         self._warnings += self._contents.warnings
         return SwapPlan(changes, [*self._warnings, *values.warnings])
@@ -168,16 +168,16 @@ class _Planner:
 
         The latter are apps that become jobs, jobs that become apps, and apps whose mode changes.
         """
-        removed, wanted = list_removed(self._state, self._row), self._contents
-        for name, app in map_rows(self._state, "apps", self._stack).items():
+        removed, wanted = list_workloads_to_delete(self._state, self._row), self._contents
+        for name, app in map_namespace_rows(self._state, "apps", self._stack).items():
             if name in removed or name in wanted.jobs or wanted.apps.get(name, app.spec).mode != app.spec.mode:
                 self._preview(DeleteApp(app.name))
                 yield PlannedChange("app", name, "delete", self._request("DELETE", f"/apps/{name}"))
-        for name, job in map_rows(self._state, "jobs", self._stack).items():
+        for name, job in map_namespace_rows(self._state, "jobs", self._stack).items():
             if name in removed or name in wanted.apps:
                 self._preview(DeleteJob(job.name))
                 yield PlannedChange("job", name, "delete", self._request("DELETE", f"/jobs/{name}"))
-        for name, policy in map_rows(self._state, "network_policies", self._stack).items():
+        for name, policy in map_namespace_rows(self._state, "network_policies", self._stack).items():
             if STACK_LABEL in policy.labels and name not in wanted.policies and self._may_change_policies:
                 yield PlannedChange(
                     "network-policy", name, "delete", Operation("DELETE", f"/security/network-policies/{name}")
@@ -187,7 +187,7 @@ class _Planner:
     def _may_change_policies(self) -> bool:
         return self._call.identity.reach(_CHANGE_POLICIES).holds(None)
 
-    def _choose_policies(self) -> dict[str, NetworkPolicy]:
+    def _choose_network_policies(self) -> dict[str, NetworkPolicy]:
         """Return the saved network policies that can be restored, and warn about the others.
 
         Policy names are unique across the cluster, so another namespace may have taken a name.
@@ -207,8 +207,8 @@ class _Planner:
 
     def _list_apps(self) -> Iterator[AppSpec]:
         for name, spec in self._contents.apps.items():
-            app = self._find("apps", name)
-            if app is not None and is_finished(self._state, app.spec):
+            app = self._find_stack_row("apps", name)
+            if app is not None and is_completed_standalone_app(self._state, app.spec):
                 continue
             if spec.is_global:
                 yield replace(spec, replicas=1)
@@ -221,7 +221,7 @@ class _Planner:
         Such a job, for example a migration, must not run again, because the restored data already has its result.
         """
         for name, spec in self._contents.jobs.items():
-            job = self._find("jobs", name)
+            job = self._find_stack_row("jobs", name)
             would_run = not (spec.schedule or spec.suspended) and (job is None or job.next_number == 1)
             if would_run:
                 self._warnings.append(f"job {name} is suspended, so that it does not run a second time")
@@ -230,7 +230,7 @@ class _Planner:
     def _plan_volumes(self) -> Iterator[PlannedChange]:
         """Plan the creation of the missing volumes. Existing volumes keep their settings."""
         for name, volume in self._contents.volumes.items():
-            if self._find("volumes", name) is not None:
+            if self._find_stack_row("volumes", name) is not None:
                 continue
             body = {"name": name, **{field: getattr(volume, field) for field in _VOLUME_FIELDS}}
             body["mount_options"] = self._contents.mount_options.get(name, volume.mount_options)
@@ -244,7 +244,7 @@ class _Planner:
 
     def _plan_standalone_services(self) -> Iterator[PlannedChange]:
         for name, service in self._contents.services.items():
-            if service.own and self._find("services", name) is None:
+            if service.own and self._find_stack_row("services", name) is None:
                 yield PlannedChange("service", name, "create", self._request("POST", "/services", {"name": name}))
 
     def _plan_service_settings(self) -> Iterator[PlannedChange]:

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
 from api.dispatch.batch import RecordWrite
-from api.restores.contents import DecryptionDeps, read_value
+from api.restores.contents import DecryptionDeps, read_plaintext_version
 from consensus.log.features import STACK_STATES
-from consensus.model.added_database import applies_password, name_password
+from consensus.model.added_database import applies_password, name_password_secret
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.ownership import AuthorRights, lowest_permission_level
@@ -24,7 +24,7 @@ from consensus.model.stack_contents import SavedData, SavedVersion, StackContent
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
@@ -34,7 +34,7 @@ _ROUTES = {
 }
 
 
-class ValuePlan:
+class SecretAndConfigPlan:
     """The plan for restoring secrets and config files, whose operations are in `changes`.
 
     Each new version records its author's permission level, capped at both `rights` and the level of the saved version's
@@ -47,7 +47,7 @@ class ValuePlan:
         self._newest: dict[tuple[str, str], int] = {}
         # A backup taken during a password change has clients with a password that the server no longer accepts.
         self._passwords = {
-            name_password(spec.name)
+            name_password_secret(spec.name)
             for spec in contents.workloads
             if isinstance(spec, AppSpec) and applies_password(spec)
         }
@@ -55,7 +55,7 @@ class ValuePlan:
             name
             for spec in contents.workloads
             for name in (
-                *data_uses.list_route_logins(spec),
+                *data_uses.list_basic_auth_secrets(spec),
                 *(each.name for each in data_uses.list_data_mounts(spec, "secrets")),
             )
         }
@@ -67,30 +67,30 @@ class ValuePlan:
             for change in self._plan(table, name, saved)
         ]
 
-    def renumber(self, spec: W) -> W:
+    def renumber_mount_versions(self, spec: W) -> W:
         """Return a saved spec with its mounts pointing to the version numbers that the restored values receive."""
 
         def change(table: str, mount: DataMount) -> DataMount:
             number = self._numbers.get((table, mount.name, mount.used_version))
             newest = self._newest.get((table, mount.name), 0)
             follows = number == newest or (table == "secrets" and mount.name in self._passwords)
-            if number is None or (follows and not mount.is_fixed):
+            if number is None or (follows and not mount.has_fixed_version):
                 return replace(mount, pinned=0, version=None, skipped=0)
-            skips = number < newest and not mount.is_fixed and self._state.feature_level >= STACK_STATES
+            skips = number < newest and not mount.has_fixed_version and self._state.feature_level >= STACK_STATES
             return replace(mount, pinned=0, version=number, skipped=newest if skips else 0)
 
         return data_uses.map_data_mounts(spec, change)
 
-    def renews(self, spec: WorkloadSpec) -> bool:
+    def changes_mounted_value(self, spec: WorkloadSpec) -> bool:
         """Return whether `spec` mounts the newest version of a secret or config file that the plan writes."""
         written = {(each.kind, each.name) for each in self.changes}
         mounts = ((table, mount) for table in _ROUTES for mount in data_uses.list_data_mounts(spec, table))
         return any(mount.version is None and (_ROUTES[table][0], mount.name) in written for table, mount in mounts)
 
     def _plan(self, table: str, name: str, saved: SavedData) -> Iterator[PlannedChange]:
-        row = find_row(self._state, table, self._stack, name)
+        row = find_row_by_name(self._state, table, self._stack, name)
         newest, value = (0, None) if row is None else (row.version, self._read(row, row.version))
-        if value is not None and (reason := self._explain_keeping(table, name, saved)):
+        if value is not None and (reason := self._explain_why_not_restored(table, name, saved)):
             if value != saved.get_value():
                 self.warnings.append(f"{_ROUTES[table][0]} {name} keeps its current value, because {reason}")
             return
@@ -105,22 +105,24 @@ class ValuePlan:
             self._numbers[table, name, version.number] = number or newest
         self._newest[table, name] = newest
 
-    def _explain_keeping(self, table: str, name: str, saved: SavedData) -> str:
+    def _explain_why_not_restored(self, table: str, name: str, saved: SavedData) -> str:
         """Explain why a secret or config file keeps its current value, or return "" if it is to be restored.
 
         Credentials for other systems are unrelated to the stack's data, and the old ones may have expired.
         """
-        readers = [reader for reader, _ in data_uses.list_cluster_readers(self._state, table, self._stack, name)]
+        readers = [reader for reader, _ in data_uses.list_cluster_referrers(self._state, table, self._stack, name)]
         if table == "secrets" and name not in self._mounted:
             if saved.type == "registry":
                 return "it holds registry credentials"
-            readers += data_uses.list_other_users(self._state, find_row(self._state, table, self._stack, name).name)
+            readers += data_uses.list_other_secret_consumers(
+                self._state, find_row_by_name(self._state, table, self._stack, name).name
+            )
         return f"{readers[0]} uses it" if readers else ""
 
     def _read(self, row: Versioned, number: int) -> bytes | None:
         """Return a version's value, or None if it cannot be decrypted, in which case the restore replaces it."""
         try:
-            return read_value(self._keys, self._state, row, number)
+            return read_plaintext_version(self._keys, self._state, row, number)
         except SecretUnavailable:
             return None
 

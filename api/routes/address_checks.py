@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 import trio
 
-from api.containers.fan_out import ask_nodes, call_nodes
+from api.containers.fan_out import call_nodes, query_nodes
 from api.deps import Deps
 from api.http.errors import Conflict, InvalidRequest, Unavailable, translate_refusal
 from api.interfaces.cloud_instance import CloudRefusal
 from consensus.model.address import FloatingAddress
 from consensus.model.node import NodeStatus, format_node_ids
-from consensus.queries.network.addresses import check_new_address, list_candidates
+from consensus.queries.network.addresses import check_new_address, list_candidate_nodes
 from consensus.store.state import State
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS, ProbeRequest, ProbeResult
 
@@ -33,7 +33,7 @@ async def check_address(deps: Deps, state: State, row: FloatingAddress) -> list[
     """
     if (refusal := check_new_address(state, row)) is not None:
         raise translate_refusal(refusal)
-    candidates = [node.id for node in list_candidates(state, row) if node.status is not NodeStatus.LEFT]
+    candidates = [node.id for node in list_candidate_nodes(state, row) if node.status is not NodeStatus.LEFT]
     if not candidates:
         labels = ", ".join(f"{key}={value}" for key, value in row.node_selector.items())
         raise InvalidRequest(f"node_selector: expected labels that a node has, but none has {labels[:200]}")
@@ -60,7 +60,7 @@ async def _probe_lan(deps: Deps, state: State, row: FloatingAddress, candidates:
     is_used = any(result.is_own or result.used_by for result in results.values())
     if is_used and await _wait_for_release(deps, state, row.address):
         results, silent = await _probe(deps, state, row, candidates)
-    _refuse_used(row.address, results)
+    _refuse_address_in_use(row.address, results)
     reasons = {**silent, **{node_id: result.problem for node_id, result in results.items() if result.problem}}
     if len(reasons) < len(candidates):
         return reasons
@@ -81,7 +81,7 @@ async def _probe(
         result: ProbeResult = await deps.nodes.call(node_id, ADDRESS_PROBE, ProbeRequest(row.address, row.interface))
         return result
 
-    answers, problems = await ask_nodes(state, None, ask)
+    answers, problems = await query_nodes(state, None, ask)
     results = {node_id: result for node_id, result in answers.items() if result is not None}
     return results, {each.node_id: each.message for each in problems if each.node_id in candidates}
 
@@ -97,7 +97,7 @@ async def _wait_for_release(deps: Deps, state: State, address: str) -> bool:
     return False
 
 
-def _refuse_used(address: str, results: Mapping[str, ProbeResult]) -> None:
+def _refuse_address_in_use(address: str, results: Mapping[str, ProbeResult]) -> None:
     expected = "address: expected an unused address"
     for node_id, result in results.items():
         if result.is_own:

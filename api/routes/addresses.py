@@ -18,7 +18,7 @@ from api.views.address import FloatingAddressItem, NewAddressBody, make_address_
 from consensus.authorization.access import Access
 from consensus.commands import CreateAddress, DeleteAddress
 from consensus.model.address import FloatingAddress, parse_address
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.store.tables import get_row_table
 
 _SUBJECT = Subject("addresses", "address")
@@ -54,7 +54,7 @@ async def create_address(call: Call) -> Response:
         raise InvalidRequest(f"address: {error}") from None
     state = call.state
     if state.feature_level < (level := get_row_table(FloatingAddress).level):
-        raise translate_refusal(refuse_level(state.feature_level, level))
+        raise translate_refusal(refuse_feature_level(state.feature_level, level))
     known = state.addresses.get(row.address)
     # For an existing address, let the Raft command decide: a conflict, or the earlier result if the Idempotency-Key is
     # repeated.

@@ -44,7 +44,7 @@ ROUTES = (
     ),
     Route(
         method="POST",
-        path=f"{ALERT_RECEIVER.path_of_one}/test",
+        path=f"{ALERT_RECEIVER.item_path}/test",
         access=Access.ADMIN,
         permission="alert-receivers:update",
         handler=test_receiver,

@@ -11,7 +11,7 @@ from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from api.views.stack_cause import AlertCause, find_alert_cause
 from consensus.authorization.access import Access
 from consensus.commands import AcknowledgeAlert
@@ -48,7 +48,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
     cause: AlertCause | None = None
 
 
-def alert_item(state: State, alert: Alert) -> AlertItem:
+def make_alert_item(state: State, alert: Alert) -> AlertItem:
     kind, subject = alert.topic
     return AlertItem(
         id=alert.id,
@@ -61,7 +61,7 @@ def alert_item(state: State, alert: Alert) -> AlertItem:
         status="active" if alert.acknowledged_at_s is None else "acknowledged",
         created_at=format_utc(alert.created_at_s),
         acknowledged_by=alert.acknowledged_by,
-        acknowledged_at=time_or_none(alert.acknowledged_at_s),
+        acknowledged_at=format_optional_time(alert.acknowledged_at_s),
         title=make_title(alert),
         cause=find_alert_cause(state, alert),
     )
@@ -73,7 +73,7 @@ ALERT = ResourceType(
     permission="alerts:read",
     table="alerts",
     order=lambda state: sorted(state.alerts, key=lambda i: (-state.alerts[i].created_at_s, i)),
-    item=lambda context, key: alert_item(context.state, context.state.alerts[key]),
+    item=lambda context, key: make_alert_item(context.state, context.state.alerts[key]),
     listing=Listing("alerts", AlertItem),
 )
 

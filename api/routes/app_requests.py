@@ -67,17 +67,17 @@ async def get_app_requests(call: Call) -> Response:
         app=short(name),
         limit=call.query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT,
         since_s=call.query.time_s("since") or 0.0,
-        status=_status(call),
+        status=_parse_status_filter(call),
     )
     answers, problems = await call_nodes(call.state, call.deps.nodes, call.query.text("node"), READ_REQUESTS, query)
     found = sorted(
         ((each, node_id) for node_id, rows in answers.items() for each in rows), key=lambda item: item[0].ended_at_s
     )
-    rows = [_view(request, node_id) for request, node_id in found[-query.limit :]]
+    rows = [_make_request_item(request, node_id) for request, node_id in found[-query.limit :]]
     return Response(AppRequests(requests=rows, problems=problems))
 
 
-def _status(call: Call) -> str:
+def _parse_status_filter(call: Call) -> str:
     text = call.query.text("status") or ""
     digits = text.lower().removesuffix("xx")
     if text and not (digits.isascii() and digits.isdecimal() and len(digits) == (3 if digits == text else 1)):
@@ -85,7 +85,7 @@ def _status(call: Call) -> str:
     return digits
 
 
-def _view(request: HandledRequest, node_id: str) -> AppRequest:
+def _make_request_item(request: HandledRequest, node_id: str) -> AppRequest:
     return AppRequest(
         time=format_utc(request.ended_at_s),
         node_id=node_id,

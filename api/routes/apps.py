@@ -11,7 +11,7 @@ from api.deploy_engine.second_writers import warn_of_second_writer
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.events.feed import Filter, list_all_stored_events
+from api.events.feed import EventFilter, list_all_stored_events
 from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -20,13 +20,13 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import image_pins
-from api.specs.anonymous_data import warn_of_loss
+from api.specs.anonymous_data import warn_of_anonymous_volumes
 from api.specs.app_updates import pin_images, update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
 from api.specs.retained_digests import RunningImages, is_from_catalog
-from api.views.app import AppDetail, AppItem, app_detail, app_item
+from api.views.app import AppDetail, AppItem, app_detail, make_app_item
 from api.views.stack import find_files_secret
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import CreateDeployment, DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
@@ -37,7 +37,7 @@ from consensus.model.deployment import Change
 from consensus.model.image import known_digest
 from consensus.model.namespace import qualified, short
 from consensus.outcomes import Deployed, Refusal, Scaled
-from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped
 from consensus.store.tables import find_namespace
 
 
@@ -97,7 +97,7 @@ APP = ResourceType(
     plural="apps",
     permission="apps:read",
     table="apps",
-    item=lambda context, key: app_item(context.state, context.state.apps[key]),
+    item=lambda context, key: make_app_item(context.state, context.state.apps[key]),
     detail=lambda context, key: app_detail(
         context.state, context.state.apps[key], context.now_s, context.deploy_watch_s
     ),
@@ -111,7 +111,7 @@ APP = ResourceType(
 
 async def deploy(call: Call) -> Response:
     """Deploy a new app or, with `update`, update an existing one."""
-    spec = await call.place_new_row(await call.decode_body(AppSpec))
+    spec = await call.resolve_new_namespace(await call.decode_body(AppSpec))
     await call.refuse(spec.problems())
     updates = call.query.boolean(_UPDATE.name)
     looks = updates and call.reach.holds(spec.namespace)
@@ -120,7 +120,7 @@ async def deploy(call: Call) -> Response:
     if looks and before is None:
         call.depend_on_name("apps", spec.namespace, spec.name)
     if before is not None and not call.query.boolean(_DRY_RUN.name):
-        call.identity.authorise_in(_TO_UPDATE, spec.namespace)
+        call.identity.authorise_in(_UPDATE_PERMISSION, spec.namespace)
         done = await update(call, name, spec, before.spec)
         message, service = "Application update started", short(before.service_name)
         return Response(DeployAnswer(short(name), [], service, message, done.warnings, done.deployment_id), status=201)
@@ -131,11 +131,11 @@ async def deploy(call: Call) -> Response:
     else:
         spec, pins = await pin_images(call, spec, before.spec)
     warnings = [*pins.warnings, *list_engine_warnings(call, spec)]
-    warnings += await warn_of_loss(call, call.state, [spec])
+    warnings += await warn_of_anonymous_volumes(call, call.state, [spec])
     if call.reach.holds(spec.namespace):
         warnings += warn_of_second_writer(call.state, spec)
     if call.query.boolean(_DRY_RUN.name):
-        return await _dry_run(call, spec, warnings, updates=updates)
+        return await _dry_run_deploy(call, spec, warnings, updates=updates)
     outcome = await call.propose(DeployApp(spec=spec))
     if not isinstance(outcome, Deployed):
         raise InternalError(f"unexpected outcome of a deploy: {type(outcome).__name__}")
@@ -144,13 +144,13 @@ async def deploy(call: Call) -> Response:
     return Response(answer, status=201)
 
 
-async def _dry_run(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Response:
+async def _dry_run_deploy(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Response:
     call.require(spec.namespace)
     before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
     if before is None:
         await call.perform_dry_run(DeployApp(spec))
     else:
-        call.identity.authorise_in(_TO_UPDATE, spec.namespace)
+        call.identity.authorise_in(_UPDATE_PERMISSION, spec.namespace)
         change = Change(spec=replace(spec, name=before.name))
         await call.perform_dry_run(CreateDeployment(app=before.name, change=change, execute=True))
     plan = call.deps.plan_deploy
@@ -172,7 +172,9 @@ async def scale(call: Call) -> Response:
     """Change the number of replicas of an app."""
     body = await call.decode_body(ScaleBody)
     name = call.resolve_key("apps", body.name)
-    return await _resize(call, ScaleApp(name=name, replicas=body.replicas), "Application scaled successfully")
+    return await _propose_replica_change(
+        call, ScaleApp(name=name, replicas=body.replicas), "Application scaled successfully"
+    )
 
 
 async def stop_app(call: Call) -> Response:
@@ -183,7 +185,7 @@ async def stop_app(call: Call) -> Response:
     name = call.path["app_name"]
     call.has_dump = call.query.boolean(_HAVE_DUMP.name)
     command = StopApp(name) if call.state.feature_level >= ENDING_APPS else ScaleApp(name, replicas=0)
-    return await _resize(call, command, "Application stopped successfully")
+    return await _propose_replica_change(call, command, "Application stopped successfully")
 
 
 async def start_app(call: Call) -> Response:
@@ -191,22 +193,22 @@ async def start_app(call: Call) -> Response:
     app = call.require_row(call.state.apps, "app_name", "app")
     replicas = app.spec.replicas
     if is_stopped(call.state, app):
-        replicas = count_replicas_at_start(call.state, app) or await _recall_replicas(call, app)
+        replicas = count_replicas_before_stop(call.state, app) or await _recover_replica_count(call, app)
     is_known = call.state.feature_level >= ENDING_APPS
     command = StartApp(app.name, max(1, replicas)) if is_known else ScaleApp(app.name, replicas)
-    return await _resize(call, command, "Application started successfully")
+    return await _propose_replica_change(call, command, "Application started successfully")
 
 
-async def _recall_replicas(call: Call, app: App) -> int:
+async def _recover_replica_count(call: Call, app: App) -> int:
     """Recover an app's replica count from before a stop that an earlier version did not record."""
-    wanted = Filter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
+    wanted = EventFilter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
     events = await list_all_stored_events(call.deps.replica, wanted, since=None)
     numbers = [int(event.data["previous_replicas"]) for event in reversed(events) if event.type == "app_scaled"]
     # Old events are pruned, so fall back to the deployed revision.
     return next(filter(None, numbers), call.state.specs[app.name, app.revision].replicas or 1)
 
 
-async def _resize(call: Call, command: ScaleApp | StopApp | StartApp, message: str) -> Response:
+async def _propose_replica_change(call: Call, command: ScaleApp | StopApp | StartApp, message: str) -> Response:
     name = command.name
     outcome = await call.propose(command, about=("apps", name))
     if not isinstance(outcome, Scaled):
@@ -237,9 +239,13 @@ async def _deploy_newer_image(call: Call, name: str) -> bool:
         return False
     spec, namespace = replace(app.spec, image_digest=""), app.spec.namespace
     is_of_compose = STACK_LABEL in spec.labels and find_files_secret(call.state, namespace) is not None
-    if is_of_compose or is_from_catalog(call.state, spec) or not call.identity.reach(_TO_UPDATE).holds(namespace):
+    if (
+        is_of_compose
+        or is_from_catalog(call.state, spec)
+        or not call.identity.reach(_UPDATE_PERMISSION).holds(namespace)
+    ):
         return False
-    pins = await image_pins.refresh(call, [spec], namespace, is_for_all=False)
+    pins = await image_pins.refresh_digests(call, [spec], namespace, is_for_all=False)
     running = RunningImages(call.state, [app.spec])
     spec = await keep_digests_if_identical(call, spec, running.pin(spec, pins.resolved), app.spec)
     call.warnings += [*pins.warnings, *running.warnings]
@@ -267,7 +273,7 @@ _UPDATE = Parameter("update", Kind.BOOLEAN, "update the app if it exists, as `PU
 _HAVE_DUMP = Parameter(
     "have_dump", Kind.BOOLEAN, "also stop a database that writes outside its volume, which deletes that data"
 )
-_TO_UPDATE = RequiredPermission(Access.OPERATE, "apps:update")
+_UPDATE_PERMISSION = RequiredPermission(Access.OPERATE, "apps:update")
 ROUTES = (
     Route(
         method="POST",

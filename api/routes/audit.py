@@ -10,7 +10,7 @@ from api.resources.resource_type import ResourceType
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.audit import AuditRecord
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 
 
 class AuditItem(Struct, frozen=True, kw_only=True):
@@ -43,7 +43,7 @@ class AuditItem(Struct, frozen=True, kw_only=True):
     objects: list[str] = []
 
 
-def audit_item(record: AuditRecord) -> AuditItem:
+def make_audit_item(record: AuditRecord) -> AuditItem:
     return AuditItem(
         id=record.number,
         timestamp=format_utc(record.time_s),
@@ -66,9 +66,9 @@ AUDIT_RECORD = ResourceType(
     name="AuditRecord",
     plural="audit",
     permission="audit:read",
-    has=lambda state, key: is_count(key) and int(key) in state.audit,
+    has=lambda state, key: is_unsigned_integer(key) and int(key) in state.audit,
     order=lambda state: map(str, sorted(state.audit, reverse=True)),
-    item=lambda context, key: audit_item(context.state.audit[int(key)]),
+    item=lambda context, key: make_audit_item(context.state.audit[int(key)]),
     listing=Listing("records", AuditItem, {"user": "user_id"}),
     access=Access.ADMIN,
 )

@@ -23,10 +23,10 @@ from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes import delegation
 from api.routes.second_factor_checks import Code, check_login_code
-from api.views.container import time_or_none
-from api.views.fields import same_fields
+from api.views.container import format_optional_time
+from api.views.fields import extract_struct_fields
 from consensus import clock
-from consensus.apply.user import find_with_descendants
+from consensus.apply.user import add_descendant_keys
 from consensus.authorization import grants
 from consensus.authorization.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
@@ -34,12 +34,12 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import BOUND_CREDENTIALS, CORRECTED_TIMES
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
-from consensus.model.user import ApiKey, Role, User, trace_lineage
+from consensus.model.user import ApiKey, Role, User, iter_key_and_ancestors
 from consensus.queries.security.two_factor import find_second_factor, must_enrol
 from consensus.store.state import State
 
 _MAX_SERVERS = 10
-MAX_GENERATIONS = 16
+MAX_KEY_CHAIN_LENGTH = 16
 """The maximum length of a chain of API keys that created each other.
 
 Every request with the last key checks all keys in the chain.
@@ -151,7 +151,7 @@ API_KEY = ResourceType(
     permission="",
     table="api_keys",
     order=lambda state: sorted(state.api_keys, key=lambda i: (state.api_keys[i].name, i)),
-    item=lambda context, key: key_item(context.state.api_keys[key]),
+    item=lambda context, key: make_api_key_item(context.state.api_keys[key]),
     listing=Listing("api_keys", KeyItem),
     visible=lambda context, key: may_view_key(context, context.state.api_keys[key]),
     access=Access.SELF,
@@ -193,12 +193,12 @@ def start_session(call: Call, user: User, login: str, *, longest_s: float = math
         username=user.username,
         role=user.role,
         expires_at=format_utc(expires_at_s),
-        servers=_list_servers(call.state),
+        servers=_list_failover_urls(call.state),
         must_enrol=must_enrol(call.state, user),
     )
 
 
-def _list_servers(state: State) -> list[str]:
+def _list_failover_urls(state: State) -> list[str]:
     """Return the API URLs of the oldest nodes, which are less likely to be removed than autoscaled machines."""
     members = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT)
     oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MAX_SERVERS]
@@ -215,7 +215,7 @@ async def get_identity(call: Call) -> Response:
             username=identity.username,
             role=identity.role,
             api_key=identity.keys[0].name if identity.keys else None,
-            expires_at=time_or_none(identity.key_expires_at_s or identity.token_expires_at_s),
+            expires_at=format_optional_time(identity.key_expires_at_s or identity.token_expires_at_s),
             totp=factor is not None,
             recovery_codes_left=0 if factor is None else len(factor.recovery_hashes),
             must_enrol=identity.must_enrol,
@@ -233,15 +233,15 @@ async def logout(call: Call) -> Response:
     return Response(Message(message="Logged out successfully"))
 
 
-def key_item(key: ApiKey) -> KeyItem:
+def make_api_key_item(key: ApiKey) -> KeyItem:
     return KeyItem(
         id=key.id,
         name=key.name,
         role=key.role,
         created_by=key.created_by,
         created_at=format_utc(key.created_at_s),
-        expires_at=time_or_none(key.expires_at_s),
-        last_used=time_or_none(key.last_used_s),
+        expires_at=format_optional_time(key.expires_at_s),
+        last_used=format_optional_time(key.last_used_s),
         parent_id=key.parent_id or None,
         tenants=key.tenants,
     )
@@ -257,7 +257,9 @@ def may_view_key(context: ReadContext, key: ApiKey) -> bool:
     identity = context.identity
     if key.created_by != identity.user_id and identity.access is not Access.ADMIN:
         return False
-    if not identity.keys or any(each.id == identity.key_id for each in trace_lineage(context.state.api_keys, key)):
+    if not identity.keys or any(
+        each.id == identity.key_id for each in iter_key_and_ancestors(context.state.api_keys, key)
+    ):
         return True
     end_s = identity.key_expires_at_s
     outlasts = end_s is not None and (key.expires_at_s is None or key.expires_at_s > end_s)
@@ -267,11 +269,13 @@ def may_view_key(context: ReadContext, key: ApiKey) -> bool:
 async def create_key(call: Call) -> Response:
     """Create an API key. Only this response contains the secret."""
     body, identity = await call.decode_body(KeyBody), call.identity
-    if len(identity.keys) >= MAX_GENERATIONS:
-        raise PermissionDenied(f"this API key ends a chain of {MAX_GENERATIONS} keys that created each other: log in")
-    role = body.role or identity.role or _find_role_of_groups(identity)
+    if len(identity.keys) >= MAX_KEY_CHAIN_LENGTH:
+        raise PermissionDenied(
+            f"this API key ends a chain of {MAX_KEY_CHAIN_LENGTH} keys that created each other: log in"
+        )
+    role = body.role or identity.role or _find_highest_group_role(identity)
     is_bound = call.state.feature_level >= BOUND_CREDENTIALS
-    key_id, shown, secret_hash = api_keys.create_key(repeatable_seed(call, "api-key"))
+    key_id, shown, secret_hash = api_keys.create_key(derive_idempotent_seed(call, "api-key"))
     key = ApiKey(
         id=key_id,
         name=body.name,
@@ -279,7 +283,7 @@ async def create_key(call: Call) -> Response:
         role=role,
         created_by=identity.user_id,
         created_at_s=call.now_s,
-        expires_at_s=delegation.limit_expiry(call, _expiry_s(body, call.now_s)),
+        expires_at_s=delegation.cap_expiry_at_client_key(call, _parse_key_expiry_s(body, call.now_s)),
         parent_id=(identity.key_id or "") if is_bound else "",
         # During an upgrade, this makes a user without a role get an error that the key needs the newer feature level.
         tenants=_find_tenant_roles(call) if not body.role and (is_bound or not role) else {},
@@ -289,15 +293,15 @@ async def create_key(call: Call) -> Response:
     created = call.state.api_keys.get(key_id)
     if created is None:
         raise Conflict("an earlier request with this Idempotency-Key created a key, which is shown only once")
-    item = key_item(created)
-    same = same_fields(KeyItem, item)
+    item = make_api_key_item(created)
+    same = extract_struct_fields(KeyItem, item)
     message = "API key created; it is shown only once"
     if created.parent_id:
         message += ", and ends with the key that created it at the latest"
     return Response(KeyAnswer(**same, key=shown, message=message), status=201)
 
 
-def _find_role_of_groups(identity: Identity) -> str:
+def _find_highest_group_role(identity: Identity) -> str:
     """Return the key's role for a user without a role of their own: the highest role among their groups, or ""."""
     grant = identity.grants[-1]
     return grant.access.role if grant.access >= Access.VIEW else next(filter(None, grant.roles), "")
@@ -312,8 +316,12 @@ def _find_tenant_roles(call: Call) -> dict[str, str]:
 def _authorise_key(call: Call, key: ApiKey) -> None:
     """Raise PermissionDenied if the new key would allow more than the client may do."""
     identity = call.identity
-    of_user, grant = identity.grants[0], grants.of_key(call.state, key)
-    if key.role not in of_user.roles and grant.access > of_user.access and not _narrows(of_user, key.role):
+    of_user, grant = identity.grants[0], grants.compute_api_key_grant(call.state, key)
+    if (
+        key.role not in of_user.roles
+        and grant.access > of_user.access
+        and not _is_role_subset_of_grant(of_user, key.role)
+    ):
         held = f"role {', '.join(of_user.roles)}" if any(of_user.roles) else "no role in the cluster"
         raise PermissionDenied(
             f"an API key cannot allow more than its user: {identity.username} has {held}, not {key.role}"
@@ -321,7 +329,7 @@ def _authorise_key(call: Call, key: ApiKey) -> None:
     delegation.require_permissions(call, grant, of_user, what=f"a key of role {key.role}")
 
 
-def _narrows(grant: grants.Grant, role: str) -> bool:
+def _is_role_subset_of_grant(grant: grants.Grant, role: str) -> bool:
     """Return whether the built-in `role` selects a subset of what `grant` allows in namespaces.
 
     An example is read-only access to a tenant.
@@ -331,7 +339,7 @@ def _narrows(grant: grants.Grant, role: str) -> bool:
     return role != Role.ADMIN and any(not grant.reach(need).nowhere for need in needs)
 
 
-def repeatable_seed(call: Call, kind: str) -> bytes | None:
+def derive_idempotent_seed(call: Call, kind: str) -> bytes | None:
     """Derive the seed for a new secret from the request's Idempotency-Key, or return None if it has none.
 
     A retry at any node then returns the same secret.
@@ -345,7 +353,7 @@ def repeatable_seed(call: Call, kind: str) -> bytes | None:
     return hmac.digest(call.deps.token_key(), f"{kind}/{client}/{key}".encode(), hashlib.sha256)
 
 
-def _expiry_s(body: KeyBody, now_s: float) -> float | None:
+def _parse_key_expiry_s(body: KeyBody, now_s: float) -> float | None:
     if body.expires_at is not None and body.expires_in is not None:
         raise InvalidRequest("expires_in: expected expires_at or expires_in, not both")
     try:
@@ -367,7 +375,7 @@ async def delete_key(call: Call) -> Response:
     if key is None or not may_view_key(call.read_context, key):
         raise NotFound(f"there is no API key {key_id!r}")
     keys = call.state.api_keys
-    others = sorted(keys[each].name for each in find_with_descendants(call.state, {key_id}) - {key_id})
+    others = sorted(keys[each].name for each in add_descendant_keys(call.state, {key_id}) - {key_id})
     await call.propose(DeleteApiKey(key_id=key_id))
     also = f", and so were the keys that it created: {', '.join(others)}" if others else ""
     return Response(Message(id=key_id, message=f"API key deleted successfully{also}"))

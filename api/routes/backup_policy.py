@@ -9,15 +9,15 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.containers.fan_out import ask_nodes
-from api.dispatch.call import Call, refuse_problems
+from api.containers.fan_out import query_nodes
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.views.backup import S3Body, describe_target
-from api.views.fields import same_fields
-from api.views.stack_backup import BackupPolicyDetail, view_policy
+from api.views.fields import extract_struct_fields
+from api.views.stack_backup import BackupPolicyDetail, make_backup_policy_detail
 from consensus.authorization.access import Access
 from consensus.commands import DeleteBackupPolicy, SetBackupPolicy, UpdateBackupPolicy
 from consensus.log.features import GUARDED_BACKUPS
@@ -33,7 +33,12 @@ from consensus.model.backup_policy import (
     TimeZone,
 )
 from consensus.model.recovery_point import PointRetention, RepositoryAccess
-from consensus.queries.backups.stack_backups import APPEND_ONLY, NO_POLICY, explain_exposure, explain_suspension
+from consensus.queries.backups.stack_backups import (
+    APPEND_ONLY,
+    NO_POLICY,
+    explain_exposed_repository,
+    explain_suspension,
+)
 from runtime.backups.capture.services import PROBE
 from runtime.backups.repository.errors import NoRepository, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
@@ -91,12 +96,14 @@ def _require_policy(call: Call) -> BackupPolicy:
 
 def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
     known = call.state.backup_policy
-    given = {name: value for name, value in same_fields(BackupPolicyChange, change).items() if value is not None}
+    given = {
+        name: value for name, value in extract_struct_fields(BackupPolicyChange, change).items() if value is not None
+    }
     new = PolicySettings()
     if call.state.feature_level >= GUARDED_BACKUPS:
         new = PolicySettings(keep_hours=NEW_KEEP_HOURS, verify_budget_bytes=NEW_VERIFY_BUDGET_BYTES)
     settings = replace(new if known is None else known.settings, **given)
-    refuse_problems(settings.problems())
+    raise_for_problems(settings.problems())
     return settings
 
 
@@ -113,7 +120,7 @@ def _require_all_permissions(call: Call) -> None:
 
 async def get_backup_policy(call: Call) -> Response:
     """Get the backup policy."""
-    return Response(view_policy(call.state, _require_policy(call), call.now_s))
+    return Response(make_backup_policy_detail(call.state, _require_policy(call), call.now_s))
 
 
 async def init_backups(call: Call) -> Response:
@@ -123,15 +130,15 @@ async def init_backups(call: Call) -> Response:
     """
     _require_all_permissions(call)
     body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
-    target, secret_key = read_target(call, body.target)
+    target, secret_key = parse_backup_target(call, body.target)
     command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_settings(call, body))
     await call.perform_dry_run(command)
     try:
         with fail_fast():
             if known is not None and known.exposed_to:
-                await _refuse_exposed(call, known, target, secret_key, body.passphrase)
+                await _refuse_exposed_credentials(call, known, target, secret_key, body.passphrase)
             repository, warnings = await _create_or_open_repository(call, target, secret_key, body.passphrase)
-            warnings += await _describe_protection(repository)
+            warnings += await _warn_about_deletion_rules(repository)
     except WrongPassphrase as error:
         raise InvalidRequest(f"passphrase: {error}") from error
     except StoreError as error:
@@ -154,10 +161,10 @@ async def init_backups(call: Call) -> Response:
         warnings += _warn_about_exposure(call, known, target)
     if isinstance(target, DirectoryTarget):
         warnings.append("a directory is lost with its machine, unless it is mounted from elsewhere or copied there")
-    return Response(view_policy(call.state, _require_policy(call), call.now_s, warnings))
+    return Response(make_backup_policy_detail(call.state, _require_policy(call), call.now_s, warnings))
 
 
-async def _refuse_exposed(
+async def _refuse_exposed_credentials(
     call: Call, known: BackupPolicy, target: Target, secret_key: str | None, passphrase: str
 ) -> None:
     """Require a new key and passphrase for a new repository if a removed node may know the old key and passphrase.
@@ -184,7 +191,7 @@ async def _refuse_exposed(
 
 
 def _warn_about_exposure(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
-    if exposure := explain_exposure(call.state):
+    if exposure := explain_exposed_repository(call.state):
         yield exposure
     if isinstance(old := known.access.target, S3Target):
         name = f"the S3 key {old.access_key_id}" if old.access_key_id else "the S3 credentials of the nodes"
@@ -193,7 +200,7 @@ def _warn_about_exposure(call: Call, known: BackupPolicy, target: Target) -> Ite
         yield f"node {known.exposed_to} knows {name}: {advice} it at your provider"
 
 
-async def _describe_protection(repository: Repository) -> list[str]:
+async def _warn_about_deletion_rules(repository: Repository) -> list[str]:
     """Return warnings about how the repository's storage handles deletions. Raises StoreError."""
     store, warnings = repository.location.open(), [APPEND_ONLY] * repository.is_append_only
     if isinstance(store, S3Store) and await store.is_versioned(KEY_FILE):
@@ -206,7 +213,9 @@ async def _describe_protection(repository: Repository) -> list[str]:
     return warnings
 
 
-def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "target") -> tuple[Target, str | None]:
+def parse_backup_target(
+    call: Call, given: DirectoryTarget | S3Body, field: str = "target"
+) -> tuple[Target, str | None]:
     """Validate a backup target, and return it in stored form with its secret key. Raises InvalidRequest for `field`."""
     target: Target
     if isinstance(given, DirectoryTarget):
@@ -214,8 +223,8 @@ def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "targe
     else:
         secret_key = given.secret_access_key
         sealed = None if secret_key is None else call.deps.seal(secret_key.encode())
-        target = S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed)
-    refuse_problems((f"{field}.{name}", text) for name, text in target.problems())
+        target = S3Target(**extract_struct_fields(S3Place, given), secret_key_sealed=sealed)
+    raise_for_problems((f"{field}.{name}", text) for name, text in target.problems())
     return target, secret_key
 
 
@@ -256,7 +265,7 @@ async def _probe_nodes(call: Call, access: RepositoryAccess) -> list[str]:
             return f"on node {node_id}, {error}"
         return ""
 
-    results, lost = await ask_nodes(call.state, None, probe)
+    results, lost = await query_nodes(call.state, None, probe)
     if problems := list(filter(None, results.values()))[:3]:
         if isinstance(access.target, DirectoryTarget):
             problems.append("all nodes must mount the same directory at this path; otherwise use an S3 bucket")
@@ -270,7 +279,7 @@ async def update_backup_policy(call: Call) -> Response:
     call.depend_on("backup_policies", POLICY_ID)
     settings = _merge_settings(call, change)
     await call.propose(UpdateBackupPolicy(settings))
-    return Response(view_policy(call.state, replace(policy, settings=settings), call.now_s))
+    return Response(make_backup_policy_detail(call.state, replace(policy, settings=settings), call.now_s))
 
 
 async def delete_backup_policy(call: Call) -> Response:

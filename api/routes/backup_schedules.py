@@ -8,10 +8,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
-from api.admission.host_access.dumps import approve_dump, authorise_commands
-from api.dispatch.call import Call, refuse_problems
+from api.admission.host_access.dumps import authorise_dump_commands, compute_dump_approval
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.http.byte_body import Archive
+from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
@@ -26,11 +26,11 @@ from api.views.backup import (
     BackupScheduleItem,
     S3Body,
     ScheduleBody,
-    backup_schedule_detail,
-    backup_schedule_item,
-    warn_of_retention,
+    make_backup_schedule_detail,
+    make_backup_schedule_item,
+    warn_of_missing_retention,
 )
-from api.views.fields import same_fields
+from api.views.fields import extract_struct_fields
 from consensus.authorization.access import Access
 from consensus.commands import (
     BeginVerification,
@@ -51,11 +51,11 @@ from consensus.model.backup import (
 )
 from consensus.model.namespace import qualified, short, split
 from consensus.outcomes import BackupStarted
-from consensus.queries.backups.dumps import map_apps
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stacks.waits import find_awaited_by_backup
+from consensus.queries.backups.dumps import map_apps_mounting_volume
+from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.stacks.waits import find_backup_blocker
 from consensus.store.names import find_or_make_key
-from runtime.volumes.backups.names import explain_ambiguity, list_restore_candidates, parse_name
+from runtime.volumes.backups.names import explain_ambiguous_restore, list_restore_candidates, parse_name
 from runtime.volumes.gateway import LIST_STORED_BACKUPS
 
 
@@ -80,11 +80,11 @@ class StartedAnswer(Struct, frozen=True):
     message: str
 
 
-def _schedule(call: Call) -> BackupSchedule:
+def _require_schedule(call: Call) -> BackupSchedule:
     return call.require_row(call.state.backup_schedules, "name", "backup schedule")
 
 
-def _seal(call: Call) -> Callable[[bytes], bytes]:
+def _get_encryptor(call: Call) -> Callable[[bytes], bytes]:
     return call.deps.seal
 
 
@@ -93,17 +93,21 @@ def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | Non
         return given
     sealed = None
     if given.secret_access_key is not None:
-        sealed = _seal(call)(given.secret_access_key.encode())
+        sealed = _get_encryptor(call)(given.secret_access_key.encode())
     elif known is not None and isinstance(known.target, S3Target) and known.target.access_key_id == given.access_key_id:
         sealed = known.target.secret_key_sealed
-        moves = same_fields(S3Place, given) != same_fields(S3Place, known.target)
+        moves = extract_struct_fields(S3Place, given) != extract_struct_fields(S3Place, known.target)
         if sealed is not None and moves and not call.reach.everywhere:
             # The stored key may be an admin's, which also gives access to other namespaces' backups.
             raise InvalidRequest("target.secret_access_key: required with another endpoint, region, bucket or prefix")
-    return S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed, guarded=_is_guarded(call, given, known))
+    return S3Target(
+        **extract_struct_fields(S3Place, given),
+        secret_key_sealed=sealed,
+        guarded=_needs_endpoint_check(call, given, known),
+    )
 
 
-def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
+def _needs_endpoint_check(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
     """Return whether nodes must verify the S3 endpoint's address, because a non-admin chose the location.
 
     An admin who only suspends a member's schedule therefore does not approve its endpoint, and a member who only gives
@@ -129,25 +133,25 @@ def _differs_only_by_bom(call: Call, passphrase: str, sealed: bytes | None) -> b
         return False
 
 
-def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> BackupSpec:
+def _make_backup_spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> BackupSpec:
     """Build and validate a backup spec, keeping omitted secrets from `known`.
 
     Raises InvalidRequest or PermissionDenied.
     """
     passphrase = None if known is None else known.passphrase_sealed
     if body.passphrase is not None and not _differs_only_by_bom(call, body.passphrase, passphrase):
-        passphrase = _seal(call)(body.passphrase.encode()) if body.passphrase else None
+        passphrase = _get_encryptor(call)(body.passphrase.encode()) if body.passphrase else None
     spec = BackupSpec(
-        **same_fields(BackupTiming, body),
+        **extract_struct_fields(BackupTiming, body),
         target=_target(call, body.target, known),
         passphrase_sealed=passphrase,
         dump=body.dump,
     )
-    refuse_problems(spec.problems())
+    raise_for_problems(spec.problems())
     return spec
 
 
-def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, approve: bool) -> BackupSpec:
+def _fill_dump_app_and_approval(call: Call, spec: BackupSpec, known: BackupSpec | None, *, approve: bool) -> BackupSpec:
     """Fill in the app that runs the schedule's database dump, and the approval of its command.
 
     The volume in `spec` must already be resolved to a key. Raises InvalidRequest.
@@ -158,7 +162,7 @@ def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, ap
     if volume is None:
         raise InvalidRequest(f"volume: there is no volume {spec.volume!r}")
     call.require(volume.namespace)
-    apps = list(map_apps(call.state, volume.name))
+    apps = list(map_apps_mounting_volume(call.state, volume.name))
     if dump.app is None and len(apps) == 1:
         dump = replace(dump, app=apps[0])
     # A schedule whose app no longer exists can still be changed.
@@ -168,7 +172,7 @@ def _complete_dump(call: Call, spec: BackupSpec, known: BackupSpec | None, *, ap
             f" ({', '.join(apps[:5]) or 'there is none'}), got {dump.app or 'none'}"
         )
     spec = replace(spec, dump=dump)
-    return replace(spec, approval=approve_dump(call.state, call.author, spec, None if approve else known))
+    return replace(spec, approval=compute_dump_approval(call.state, call.author, spec, None if approve else known))
 
 
 BACKUP_SCHEDULE = ResourceType(
@@ -176,8 +180,8 @@ BACKUP_SCHEDULE = ResourceType(
     plural="backup_schedules",
     permission="volumes:read",
     table="backup_schedules",
-    item=lambda context, key: backup_schedule_item(context.state, context.state.backup_schedules[key]),
-    detail=lambda context, key: backup_schedule_detail(context.state, context.state.backup_schedules[key]),
+    item=lambda context, key: make_backup_schedule_item(context.state, context.state.backup_schedules[key]),
+    detail=lambda context, key: make_backup_schedule_detail(context.state, context.state.backup_schedules[key]),
     listing=Listing("backup_schedules", BackupScheduleItem),
     type=BackupScheduleDetail,
     strings={"volume": "volume_name"},
@@ -191,11 +195,11 @@ async def create(call: Call) -> Response:
     namespace, volume = split(body.name)[0], body.volume
     if namespace is not None and "/" not in volume:
         volume = qualified(namespace, volume)
-    spec = replace(_spec(call, body), volume=call.resolve_key("volumes", volume))
-    await call.propose(CreateBackupSchedule(_complete_dump(call, spec, None, approve=True), body.run_now))
+    spec = replace(_make_backup_spec(call, body), volume=call.resolve_key("volumes", volume))
+    await call.propose(CreateBackupSchedule(_fill_dump_app_and_approval(call, spec, None, approve=True), body.run_now))
     row = call.state.volumes.get(spec.volume)
-    warnings = [] if row is None else warn_of_retention(spec, row.namespace)
-    warnings += await _check_target(call, spec)
+    warnings = [] if row is None else warn_of_missing_retention(spec, row.namespace)
+    warnings += await _warn_about_target(call, spec)
     return Response(
         Message(name=short(body.name), message="Backup schedule created successfully", warnings=warnings), status=201
     )
@@ -205,20 +209,20 @@ async def update(call: Call) -> Response:
     """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
     # The command includes the stored passphrase and S3 key, unless the body replaces them.
     call.depend_on("backup_schedules", call.path["name"])
-    known, body = _schedule(call), await call.decode_body(ScheduleBody)
+    known, body = _require_schedule(call), await call.decode_body(ScheduleBody)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
-    spec = replace(_spec(call, body, known.spec), name=known.name)
+    spec = replace(_make_backup_spec(call, body, known.spec), name=known.name)
     namespace = call.state.volumes[known.spec.volume].namespace
     if spec.dump is not None and split(spec.volume)[0] in (None, namespace):
         # Resolve the volume's key here. The cluster does so only when it applies the command, but the dump is checked
         # earlier.
-        volume = find_or_make_key(map_namespaces(call.state, "volumes"), namespace, short(spec.volume))
-        spec = _complete_dump(call, replace(spec, volume=volume), known.spec, approve=body.approve)
+        volume = find_or_make_key(make_namespace_lookup(call.state, "volumes"), namespace, short(spec.volume))
+        spec = _fill_dump_app_and_approval(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
-    warnings = warn_of_retention(spec, namespace)
+    warnings = warn_of_missing_retention(spec, namespace)
     if _get_location_key(spec) != _get_location_key(known.spec):
-        warnings += await _check_target(call, call.committed_state.backup_schedules.get(known.name, known).spec)
+        warnings += await _warn_about_target(call, call.committed_state.backup_schedules.get(known.name, known).spec)
     return Response(Message(name=short(known.name), message="Backup schedule updated successfully", warnings=warnings))
 
 
@@ -229,7 +233,7 @@ def _get_location_key(spec: BackupSpec) -> tuple[str | None, ...]:
     return short(spec.volume), *place
 
 
-async def _check_target(call: Call, spec: BackupSpec) -> list[str]:
+async def _warn_about_target(call: Call, spec: BackupSpec) -> list[str]:
     """Return warnings about other clusters' backups in the target of a schedule that was just written."""
     state = call.committed_state
     volume = state.volumes.get(spec.volume)
@@ -252,7 +256,7 @@ async def run(call: Call) -> Response:
     if not isinstance(outcome, BackupStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
     schedule = call.state.backup_schedules.get(name)
-    if schedule is not None and (claim := find_awaited_by_backup(call.state, schedule, call.now_s)) is not None:
+    if schedule is not None and (claim := find_backup_blocker(call.state, schedule, call.now_s)) is not None:
         call.warnings.append(f"the backup is waiting for {claim.describe()}")
     return Response(StartedAnswer(short(name), outcome.number, "Backup started successfully"), status=201)
 
@@ -268,13 +272,15 @@ async def verify_backup(call: Call) -> Response:
 
 async def list_backups(call: Call) -> Response:
     """List the stored backups of a schedule, newest first."""
-    schedule = _schedule(call)
+    schedule = _require_schedule(call)
     volume = call.state.volumes[schedule.spec.volume]
     node_id = choose_data_node(call, volume, call.query.text("node"))
     backups = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, schedule.name)
     newest = parse_name(backups[0].name) if backups else None
     doubt = (
-        "" if newest is None else explain_ambiguity(list_restore_candidates(backups, newest.dump, volume.restored_line))
+        ""
+        if newest is None
+        else explain_ambiguous_restore(list_restore_candidates(backups, newest.dump, volume.restored_line))
     )
     return await call.paginate(
         backups, lambda each: StoredItem(each.name, each.size_bytes, doubt if doubt and each is backups[0] else None)
@@ -283,15 +289,15 @@ async def list_backups(call: Call) -> Response:
 
 async def download(call: Call) -> Stream:
     """Download a backup as a compressed tar archive or dump. An encrypted backup is decrypted."""
-    spec, name = _schedule(call).spec, parse_name(call.path["backup"])
+    spec, name = _require_schedule(call).spec, parse_name(call.path["backup"])
     if name is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")
     if name.dump:
-        authorise_commands(call.state, call.identity, spec.volume, None if spec.dump is None else spec.dump.app)
+        authorise_dump_commands(call.state, call.identity, spec.volume, None if spec.dump is None else spec.dump.app)
     node_id = choose_data_node(call, call.state.volumes[spec.volume], call.query.text("node"))
     pieces = call.deps.volumes.read_stored(node_id, spec.name, name.text)
     call.note()
-    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[name.compression])
+    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[name.compression])
 
 
 _SCHEDULE = Subject("backup_schedules", "name")

@@ -10,28 +10,28 @@ import trio
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.route import Route
 from api.restores.host_paths import authorise_host_paths
 from api.restores.selection import has_same_owner
-from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
+from api.views.stack_backup import RecoveryPointItem, StackBackupItem, make_recovery_point_item, make_stack_backup_item
 from consensus.authorization.access import Access
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
 from consensus.log.features import GUARDED_BACKUPS, SELECTED_FILES
 from consensus.model.backup_policy import OFF, StackBackupSettings
-from consensus.model.backup_selection import list_patterns
+from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.namespace import NAME_PATTERN, Name, short
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, PointRetention, RecoveryPoint
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups import stack_backups
-from consensus.queries.backups.host_path_backups import map_mounted, plan_host_paths
+from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes, plan_host_paths
 from consensus.queries.backups.restores import find_volume
 from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.store import lookups
@@ -39,7 +39,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.backups.capture.services import PROGRESS, Progress, Step
 from runtime.backups.repository.errors import PointPinned
-from runtime.backups.repository.repository import Repository, Unlisted
+from runtime.backups.repository.repository import OrphanOrDamagedPoint, Repository
 from runtime.backups.repository.wal import remove_stack_wal
 from runtime.volumes.results import VolumeError
 
@@ -65,32 +65,32 @@ class RequestedBackups(Struct, frozen=True):
     state: bool
 
 
-def _read_name(call: Call, name: str) -> str:
+def _check_stack_name_and_access(call: Call, name: str) -> str:
     if not re.fullmatch(NAME_PATTERN, name):
         raise InvalidRequest(f"stack: expected the name of a stack, got {name[:80]!r}")
     call.require(name)
     return name
 
 
-def _is_visible(call: Call, stack: str) -> bool:
-    return call.reach.holds(stack) or call.identity.reach(get_read_need("stack_backups")).holds(stack)
+def _may_see_stack(call: Call, stack: str) -> bool:
+    return call.reach.holds(stack) or call.identity.reach(get_read_permission("stack_backups")).holds(stack)
 
 
 def _require_stack(call: Call) -> str:
     stack = call.path["stack_name"]
-    if not (_is_visible(call, stack) and stack_backups.is_covered(call.state, stack)):
+    if not (_may_see_stack(call, stack) and stack_backups.is_covered_by_policy(call.state, stack)):
         raise NotFound(f"there is no stack {stack[:80]!r} that can be backed up")
     call.require(stack)
     return stack
 
 
-def list_own_stacks(call: Call) -> list[str]:
+def list_permitted_stacks(call: Call) -> list[str]:
     if call.reach.namespaces is None:
-        return stack_backups.list_stacks(call.state)
-    return sorted(name for name in call.reach.namespaces if stack_backups.is_covered(call.state, name))
+        return stack_backups.list_covered_stacks(call.state)
+    return sorted(name for name in call.reach.namespaces if stack_backups.is_covered_by_policy(call.state, name))
 
 
-async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress | None]:
+async def _fetch_backup_progress(call: Call, stacks: list[str]) -> dict[str, Progress | None]:
     """Return the progress of each stack's running backup, or None if one of its nodes did not report its share."""
     sums: dict[str, Progress | None] = {}
 
@@ -107,33 +107,33 @@ async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress
         for stack in stacks:
             if (run := get_stack_backup(call.state, stack).running) is not None:
                 paths, _ = plan_host_paths(call.state, get_stack_backup(call.state, stack), call.now_s)
-                volumes = stack_backups.list_captured_volumes(call.state, stack)
+                volumes = stack_backups.list_volumes_to_back_up(call.state, stack)
                 for node_id in {*paths.values(), *(each.node_id or "" for each in volumes)}:
                     nursery.start_soon(ask, node_id, Step(stack=stack, point=run.point))
     return sums
 
 
-def _view(call: Call, stack: str, progress: Progress | None) -> StackBackupItem:
-    item = view_stack_backup(call.state, stack, call.now_s)
+def _make_stack_backup_item(call: Call, stack: str, progress: Progress | None) -> StackBackupItem:
+    item = make_stack_backup_item(call.state, stack, call.now_s)
     return item if progress is None else replace(item, done_bytes=progress.done_bytes, total_bytes=progress.total_bytes)
 
 
 async def list_stack_backups(call: Call) -> Response:
     """List each stack's last successful backup, and any data that is not backed up."""
     running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
-    progress = await _measure_progress(call, running)
-    stacks = list_own_stacks(call)
+    progress = await _fetch_backup_progress(call, running)
+    stacks = list_permitted_stacks(call)
     if call.query.boolean(_CHECK.name):
         name = call.query.text("name")
         call.warnings += await check_backups(call, [each for each in stacks if each == name] or stacks)
-    return await call.paginate(stacks, lambda stack: _view(call, stack, progress.get(stack)))
+    return await call.paginate(stacks, lambda stack: _make_stack_backup_item(call, stack, progress.get(stack)))
 
 
 async def get_backup_status(call: Call) -> Response:
     """Get the backup status and settings of a stack."""
     stack = _require_stack(call)
-    progress = await _measure_progress(call, [stack])
-    return Response(_view(call, stack, progress.get(stack)))
+    progress = await _fetch_backup_progress(call, [stack])
+    return Response(_make_stack_backup_item(call, stack, progress.get(stack)))
 
 
 async def set_backup_settings(call: Call) -> Response:
@@ -148,10 +148,10 @@ async def set_backup_settings(call: Call) -> Response:
     if not set(settings.include or ()).issubset(present.include or ()):
         authorise_host_paths(call, "include")
     # A deploy has checked the names, and may create their volumes later.
-    allowed = (settings if settings.from_file else present).named_volumes
-    refuse_problems(settings.list_size_problems(present))
+    allowed = (settings if settings.from_file else present).excluded_volume_names
+    raise_for_problems(settings.list_size_problems(present))
     await call.refuse(settings.list_problems({*allowed, *map(short, list_keys(call.state, "volumes", stack))}))
-    refuse_problems(_list_selection_problems(call.state, stack, settings, present))
+    raise_for_problems(_list_selection_problems(call.state, stack, settings, present))
     approves = settings.include and call.author.may_change_nodes
     await call.propose(
         SetStackBackupSettings(stack, settings, Person(user_id=call.identity.user_id) if approves else None)
@@ -167,16 +167,20 @@ def _list_selection_problems(
     Host paths from a compose file are exempt, since a deploy may add the mount after it sets the backup settings.
     """
     new = set(settings.exclude).difference(present.exclude)
-    for name in (name for name in settings.named_volumes if list_patterns(new, name)):
+    for name in (name for name in settings.excluded_volume_names if list_exclusion_patterns(new, name)):
         volume = find_volume(state, stack, name)
         if state.feature_level < SELECTED_FILES:
-            raise translate_refusal(refuse_level(state.feature_level, SELECTED_FILES))
+            raise translate_refusal(refuse_feature_level(state.feature_level, SELECTED_FILES))
         if volume is not None and stack_backups.is_managed(state, volume.name):
             yield "exclude", f"expected no pattern for volume {name}, because its managed database needs all files"
         elif volume is not None and volume.type == "hostpath":
             yield "exclude", f"expected {volume.path}:PATTERN, because volume {name} is that host path"
     added = settings.included - present.included
-    if added and not settings.from_file and (unknown := added - (mounted := map_mounted(state, stack)).keys()):
+    if (
+        added
+        and not settings.from_file
+        and (unknown := added - (mounted := map_host_paths_to_nodes(state, stack)).keys())
+    ):
         paths = ", ".join(sorted(mounted)[:10]) or "it has none"
         yield "include", f"expected a host path that the stack mounts ({paths}), got {min(unknown)[:80]!r}"
 
@@ -187,7 +191,7 @@ async def run_backups(call: Call) -> Response:
     state = call.state
     stacks = sorted(set(body.stacks)) or [
         stack
-        for stack in list_own_stacks(call)
+        for stack in list_permitted_stacks(call)
         if get_stack_backup(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
     ]
     command = RequestStackBackups(tuple(stacks), with_state=call.reach.everywhere and not body.stacks)
@@ -203,14 +207,14 @@ async def list_recovery_points(call: Call) -> Response:
     The list includes those of deleted stacks and of other clusters.
     """
     stack, points, pinned = call.query.text("stack"), [], set[str]()
-    names = call.reach.namespaces if stack is None else [_read_name(call, stack)]
+    names = call.reach.namespaces if stack is None else [_check_stack_name_and_access(call, stack)]
     with use_repository(call) as repository:
         for name in [None] if names is None else sorted(names):
             listing = await repository.list_points(name)
             points += [each for each in listing.points if call.reach.everywhere or has_same_owner(call.state, each)]
             call.warnings += listing.problems
             pinned |= listing.pinned
-    return await call.paginate(points, lambda point: view_point(call.state, point, pinned))
+    return await call.paginate(points, lambda point: make_recovery_point_item(call.state, point, pinned))
 
 
 async def pin_recovery_point(call: Call) -> Response:
@@ -225,19 +229,21 @@ async def unpin_recovery_point(call: Call) -> Response:
 
 async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
     stack, wanted = call.path["stack_name"], call.path["point_id"]
-    if not _is_visible(call, stack):
+    if not _may_see_stack(call, stack):
         raise NotFound(f"there is no stack {stack[:80]!r}")
-    stack = _read_name(call, stack)
+    stack = _check_stack_name_and_access(call, stack)
     if reason := stack_backups.explain_suspension(call.state):
         raise Conflict(reason)
     # A leader of an earlier version would prune the point.
     if call.state.feature_level < GUARDED_BACKUPS:
-        raise translate_refusal(refuse_level(call.state.feature_level, GUARDED_BACKUPS))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, GUARDED_BACKUPS))
     with use_repository(call) as repository:
         points = (await repository.list_points(stack)).points
         own = (each for each in points if call.reach.everywhere or has_same_owner(call.state, each))
         # A recovery point without a manifest has no known owner.
-        point = await _find_point(repository, own, stack, wanted, or_unlisted=call.reach.everywhere and not is_pinned)
+        point = await _require_recovery_point(
+            repository, own, stack, wanted, or_unlisted=call.reach.everywhere and not is_pinned
+        )
         try:
             await repository.set_pinned(point, is_pinned=is_pinned)
         except NoSuchPoint as error:
@@ -247,12 +253,12 @@ async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
     return Response(Message(name=point.id, message=message))
 
 
-async def _find_point(
+async def _require_recovery_point(
     repository: Repository, points: Iterable[RecoveryPoint], stack: str, point_id: str, *, or_unlisted: bool
-) -> RecoveryPoint | Unlisted:
-    point: RecoveryPoint | Unlisted | None = next((each for each in points if each.id == point_id), None)
+) -> RecoveryPoint | OrphanOrDamagedPoint:
+    point: RecoveryPoint | OrphanOrDamagedPoint | None = next((each for each in points if each.id == point_id), None)
     if point is None and or_unlisted:
-        point = next((each for each in await repository.find_unlisted(stack) if each.id == point_id), None)
+        point = next((each for each in await repository.find_orphans_and_damaged(stack) if each.id == point_id), None)
     if point is None:
         raise NotFound(f"stack {stack} has no recovery point {point_id[:80]!r}: `hivemind backup ls` lists the IDs")
     return point
@@ -260,14 +266,14 @@ async def _find_point(
 
 async def delete_recovery_point(call: Call) -> Response:
     """Permanently delete a recovery point."""
-    stack, wanted = _read_name(call, call.path["stack_name"]), call.path["point_id"]
+    stack, wanted = _check_stack_name_and_access(call, call.path["stack_name"]), call.path["point_id"]
     if reason := stack_backups.explain_suspension(call.state):
         raise Conflict(reason)
     with use_repository(call) as repository:
         listing = await repository.list_points(stack)
-        point = await _find_point(repository, listing.points, stack, wanted, or_unlisted=True)
+        point = await _require_recovery_point(repository, listing.points, stack, wanted, or_unlisted=True)
         running = get_stack_backup(call.state, stack).running
-        if isinstance(point, Unlisted) and running is not None and running.point == point.id:
+        if isinstance(point, OrphanOrDamagedPoint) and running is not None and running.point == point.id:
             raise Conflict(f"backup {point.id} is still running")
         if point.id in listing.pinned:
             raise PointPinned(stack, point.id)
@@ -284,7 +290,7 @@ async def delete_recovery_point(call: Call) -> Response:
     return Response(Message(name=point.id, message=f"Recovery point deleted{note}"))
 
 
-async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> list[Unlisted]:
+async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> list[OrphanOrDamagedPoint]:
     """Prune a deleted stack's data from the repository, and return its points that lack a manifest.
 
     For any other stack, the next backup does the pruning and reports such points.
@@ -295,7 +301,9 @@ async def _free_deleted_stack(call: Call, repository: Repository, stack: str) ->
     await repository.prune(stack, keep, before_s=call.now_s, failed=failed, resumes=False)
     if not (await repository.list_points(stack, repository.incarnation)).points:
         await remove_stack_wal(repository, stack)
-    return [each for each in await repository.find_unlisted(stack) if each.incarnation == repository.incarnation]
+    return [
+        each for each in await repository.find_orphans_and_damaged(stack) if each.incarnation == repository.incarnation
+    ]
 
 
 _STACK = "/backups/stacks/{stack_name}"

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth.rate_limits import Use, enforce
+from api.auth.rate_limits import Use, raise_if_rate_limited
 from api.dispatch.batch import Operation, Result, run, run_atomically
 from api.dispatch.call import MAX_OPERATIONS, Call
 from api.http.responses import Response
@@ -37,7 +37,7 @@ async def batch(call: Call) -> Response:
     reads = sum(each.method == "GET" for each in body.operations)
     costs: dict[Use, int] = {"reads": reads, "writes": len(body.operations) - reads}
     for use, cost in costs.items():
-        enforce(limits.charge_identity(call.identity, use, call.now_s, cost=cost), use, "user or API key")
+        raise_if_rate_limited(limits.charge_identity(call.identity, use, call.now_s, cost=cost), use, "user or API key")
     results = await (run_atomically if body.atomic else run)(call, body.operations)
     return Response(BatchAnswer(results))
 

@@ -42,7 +42,11 @@ async def search_templates(call: Call) -> Response:
     """Search for templates. The first request fetches the public collections."""
     from api.stacks.catalog import sources, templates
 
-    catalog, only, category = call.services.get_shared(sources.Catalog), _read_source(call), call.query.text("category")
+    catalog, only, category = (
+        call.services.get_shared(sources.Catalog),
+        _read_source_parameter(call),
+        call.query.text("category"),
+    )
     offered = [each for each in await catalog.list_templates(call, only) if not each.is_ignored]
     found = (each.item for each in templates.search_templates(offered, call.query.text("keyword") or ""))
     return Response(
@@ -61,12 +65,12 @@ async def get_template(call: Call) -> Response:
     """
     from api.stacks.catalog import installing, sources
 
-    reference = "/".join(filter(None, (_read_source(call), call.path["template_name"])))
+    reference = "/".join(filter(None, (_read_source_parameter(call), call.path["template_name"])))
     template = await call.services.get_shared(sources.Catalog).find_template(call, reference)
     return Response(await installing.describe_template(call, template))
 
 
-def _read_source(call: Call) -> str:
+def _read_source_parameter(call: Call) -> str:
     from api.stacks.catalog import sources
 
     name, known = call.query.text(_SOURCE.name) or "", [each.name for each in sources.list_sources(call)]
@@ -89,7 +93,7 @@ async def list_template_stacks(call: Call) -> Response:
     """List the stacks installed from templates, and whether newer templates or images are available."""
     from api.stacks.catalog import installing
 
-    return Response(await installing.list_installed(call, refresh=bool(call.query.boolean(_REFRESH.name))))
+    return Response(await installing.list_template_stacks(call, refresh=bool(call.query.boolean(_REFRESH.name))))
 
 
 async def upgrade_template_stack(call: Call) -> Response:
@@ -115,7 +119,9 @@ async def set_catalog_source(call: Call) -> Response:
         msgspec.convert(name, Name)
     except msgspec.ValidationError:
         raise InvalidRequest(f"expected a name of lowercase letters, digits and dashes, got {name!r}") from None
-    source, templates = await sources.read_source(call, sources.change_source(call, name, body), body.template_files)
+    source, templates = await sources.read_source(
+        call, sources.apply_source_settings(call, name, body), body.template_files
+    )
     await call.propose(SetCatalogSource(source))
     offered = [each.item for each in templates if not each.is_ignored]
     warnings = [f"template {each.id}: {each.problem}" for each in offered if each.problem]
@@ -136,19 +142,19 @@ async def remove_catalog_source(call: Call) -> Response:
     return Response(Message(name=name, message="Source removed successfully"))
 
 
-_DEPLOYERS: Mapping[str, Any] = {
+_DEPLOYER_ACCESS: Mapping[str, Any] = {
     "access": VIEW_ENV.access,
     "permission": VIEW_ENV.permission,
     "sifted": True,
     "batchable": False,
 }
 """Access rules for users who may deploy in at least one namespace, because a team's templates may be private."""
-_ADMINS: Mapping[str, Any] = {"access": Access.ADMIN, "permission": "cluster:update", "batchable": False}
+_ADMIN_ACCESS: Mapping[str, Any] = {"access": Access.ADMIN, "permission": "cluster:update", "batchable": False}
 ROUTES = (
     Route(
         method="GET",
         path="/catalog/templates",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=search_templates,
         parameters=(
             Parameter("keyword", description="words in the name, the description or the tags"),
@@ -160,7 +166,7 @@ ROUTES = (
     Route(
         method="GET",
         path="/catalog/templates/{template_name}",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=get_template,
         parameters=(_SOURCE,),
         answer=TemplateDetail,
@@ -168,7 +174,7 @@ ROUTES = (
     Route(
         method="POST",
         path="/catalog/install",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=install_template,
         body=TemplateInstallBody,
         answer=InstallationAnswer,
@@ -177,7 +183,7 @@ ROUTES = (
     Route(
         method="GET",
         path="/catalog/installed",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=list_template_stacks,
         parameters=(_REFRESH,),
         answer=TemplateStacksAnswer,
@@ -185,24 +191,32 @@ ROUTES = (
     Route(
         method="POST",
         path="/catalog/upgrade",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=upgrade_template_stack,
         body=TemplateUpgradeBody,
         answer=TemplateUpgradeAnswer,
         replicated=False,
     ),
     Route(
-        method="GET", path="/catalog/sources", **_DEPLOYERS, handler=list_catalog_sources, answer=CatalogSourcesAnswer
+        method="GET",
+        path="/catalog/sources",
+        **_DEPLOYER_ACCESS,
+        handler=list_catalog_sources,
+        answer=CatalogSourcesAnswer,
     ),
     Route(
         method="PUT",
         path="/catalog/sources/{source_name}",
-        **_ADMINS,
+        **_ADMIN_ACCESS,
         handler=set_catalog_source,
         body=CatalogSourceBody,
         answer=CatalogSourceAnswer,
     ),
     Route(
-        method="DELETE", path="/catalog/sources/{source_name}", **_ADMINS, handler=remove_catalog_source, answer=Message
+        method="DELETE",
+        path="/catalog/sources/{source_name}",
+        **_ADMIN_ACCESS,
+        handler=remove_catalog_source,
+        answer=Message,
     ),
 )

@@ -15,7 +15,7 @@ from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.views.certificate import CertificateDetail, CertificateItem, certificate_detail, certificate_item
+from api.views.certificate import CertificateDetail, CertificateItem, make_certificate_detail, make_certificate_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
 from consensus.model.certificate import Certificate, IssuedCertificate
@@ -51,8 +51,8 @@ CERTIFICATE = ResourceType(
     plural="certificates",
     permission="certificates:read",
     table="certificates",
-    item=lambda context, key: certificate_item(context.state.certificates[key], context.now_s),
-    detail=lambda context, key: certificate_detail(context.state.certificates[key], context.now_s),
+    item=lambda context, key: make_certificate_item(context.state.certificates[key], context.now_s),
+    detail=lambda context, key: make_certificate_detail(context.state.certificates[key], context.now_s),
     listing=Listing("certificates", CertificateItem),
     type=CertificateDetail,
 )
@@ -60,8 +60,8 @@ CERTIFICATE = ResourceType(
 
 async def create(call: Call) -> Response:
     """Upload a certificate. Its private key is encrypted before it is stored."""
-    body = await call.place_new_row(await call.decode_body(CertificateBody))
-    _guard_api_domain(call, body.name)
+    body = await call.resolve_new_namespace(await call.decode_body(CertificateBody))
+    _require_admin_for_api_domain(call, body.name)
     issued, data_key = await _read(call, body)
     row = Certificate(
         name=body.name, namespace=body.namespace, issued=issued, created_at_s=call.now_s, updated_at_s=call.now_s
@@ -70,7 +70,7 @@ async def create(call: Call) -> Response:
     return Response(Message(id=body.name, name=body.name, message="Certificate created successfully"), status=201)
 
 
-def _guard_api_domain(call: Call, key: str) -> None:
+def _require_admin_for_api_domain(call: Call, key: str) -> None:
     """Raise PermissionDenied if `key` names the API domain's certificate and the client is not a cluster admin."""
     if short(key) == get_api_domain(call.state) and not call.identity.reach(_CHANGE_SETTINGS).everywhere:
         raise PermissionDenied(
@@ -89,7 +89,7 @@ async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificat
 async def update(call: Call) -> Response:
     """Replace an uploaded certificate, for example before it expires. Its routes serve the new one immediately."""
     row = call.require_row(call.state.certificates, "certificate_name", "certificate")
-    _guard_api_domain(call, row.name)
+    _require_admin_for_api_domain(call, row.name)
     issued, data_key = await _read(call, await call.decode_body(CertificateContents, answer=CertificateDetail))
     await call.propose(ReplaceCertificate(name=row.name, issued=issued, data_key=data_key))
     return Response(Message(name=short(row.name), message="Certificate updated successfully"))
@@ -98,7 +98,7 @@ async def update(call: Call) -> Response:
 async def renew(call: Call) -> Response:
     """Renew a certificate now, even if the last attempt failed."""
     key = call.path["certificate_name"]
-    _guard_api_domain(call, key)
+    _require_admin_for_api_domain(call, key)
     await call.propose(RenewCertificate(key))
     return Response(Message(name=short(key), message="Certificate is being renewed"), status=202)
 
@@ -106,7 +106,7 @@ async def renew(call: Call) -> Response:
 async def delete(call: Call) -> Response:
     """Delete a certificate that no route refers to."""
     key = call.path["certificate_name"]
-    _guard_api_domain(call, key)
+    _require_admin_for_api_domain(call, key)
     await call.propose(DeleteCertificate(key))
     return Response(Message(name=short(key), message="Certificate deleted successfully"))
 

@@ -11,10 +11,10 @@ from api.http.errors import Conflict, InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
 from api.restores.cloning import prepare_clone
-from api.restores.data_rollback import prepare_data_rollback, prepare_from_backup
+from api.restores.data_rollback import prepare_data_rollback, prepare_rollback_from_backup
 from api.restores.submission import authorise_restore, begin_restore
-from api.routes.backups import list_own_stacks
-from api.routes.restores import PointChoice, RestoreStarted, check_point, describe_restore, read_stack_name
+from api.routes.backups import list_permitted_stacks
+from api.routes.restores import PointChoice, RestoreStarted, check_point, make_restore_response, read_stack_name
 from api.routes.stacks import require_visible_apps
 from consensus.authorization.access import Access
 from consensus.commands import CreateClone, RequestRestoreTests
@@ -90,8 +90,8 @@ async def roll_back_stack_data(call: Call) -> Response:
     elif body.to is not None or body.partial:
         raise InvalidRequest("point: expected none with `to` or `partial`")
     else:
-        row = await prepare_from_backup(call, stack, body.point)
-    return describe_restore(call, *await begin_restore(call, row, dry_run=body.dry_run))
+        row = await prepare_rollback_from_backup(call, stack, body.point)
+    return make_restore_response(call, *await begin_restore(call, row, dry_run=body.dry_run))
 
 
 async def clone_stack(call: Call) -> Response:
@@ -108,7 +108,7 @@ async def clone_stack(call: Call) -> Response:
     authorise_restore(call, body.target)
     clone = Clone(namespace=body.target, source=stack, outbound=body.allow_outbound)
     row = await prepare_clone(call, clone, body.point)
-    return describe_restore(call, *await begin_restore(call, row, [CreateClone(clone)], dry_run=body.dry_run))
+    return make_restore_response(call, *await begin_restore(call, row, [CreateClone(clone)], dry_run=body.dry_run))
 
 
 async def verify_backups(call: Call) -> Response:
@@ -119,7 +119,9 @@ async def verify_backups(call: Call) -> Response:
     body = await call.decode_body(BackupVerifyBody) if await call.has_body() else BackupVerifyBody()
     check_point(body.point)
     state = call.state
-    stacks = sorted(set(body.stacks)) or [each for each in list_own_stacks(call) if has_testable_backup(state, each)]
+    stacks = sorted(set(body.stacks)) or [
+        each for each in list_permitted_stacks(call) if has_testable_backup(state, each)
+    ]
     if not stacks:
         raise Conflict(explain_suspension(state) or "no stack has a backup yet: run `hivemind backup run`")
     await call.propose(RequestRestoreTests(tuple(stacks), body.point))

@@ -18,7 +18,12 @@ from api.interfaces.cloud_instance import CloudRefusal, FoundInstances
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.views.cloud_instance import CloudInstanceItem, instance_item, instance_items, managed_instance_item
+from api.views.cloud_instance import (
+    CloudInstanceItem,
+    list_instance_items,
+    make_instance_item,
+    make_item_from_machine_record,
+)
 from consensus.authorization.access import Access
 from consensus.commands import DeleteCloudMachine
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
@@ -71,7 +76,7 @@ async def list_cloud_instances(call: Call) -> Response:
         found = FoundInstances({}, [])
     else:
         found = await call.deps.cloud.instances(chosen)
-    items = sorted(instance_items(call.state, found, chosen), key=lambda item: (item.provider, item.name, item.id))
+    items = sorted(list_instance_items(call.state, found, chosen), key=lambda item: (item.provider, item.name, item.id))
     answer = await call.paginate(items, lambda item: item)
     return replace(answer, data={**answer.data, "problems": found.troubles}) if found.troubles else answer
 
@@ -120,7 +125,9 @@ async def create_cloud_instance(call: Call) -> Response:
         except CloudRefusal as error:
             raise InvalidRequest(str(error)) from error
         return Response(
-            replace(managed_instance_item(call.state, command.machine), message="Dry run: no machine was created")
+            replace(
+                make_item_from_machine_record(call.state, command.machine), message="Dry run: no machine was created"
+            )
         )
     await call.propose(command)
     return Response(await _wait_for_creation(call, body.name), status=201)
@@ -139,27 +146,27 @@ async def _wait_for_creation(call: Call, name: str) -> CloudInstanceItem:
         raise Conflict(row.message)
     if row.failed:
         raise Conflict(f"{row.message.rstrip('.')}. The provider has kept the machine, which is being deleted")
-    item = managed_instance_item(replica.state, row)
+    item = make_item_from_machine_record(replica.state, row)
     return replace(item, state="pending") if row.phase is MachinePhase.CREATED else item
 
 
-def _machine(call: Call) -> CloudMachine:
+def _require_machine(call: Call) -> CloudMachine:
     return call.require_row(call.state.cloud_machines, _INSTANCE, "machine of this cluster")
 
 
 async def get_cloud_instance(call: Call) -> Response:
     """Get a machine that the cluster has created."""
-    row = _machine(call)
+    row = _require_machine(call)
     found = (await call.deps.cloud.instances(row.spec.provider)).instances.get(row.spec.provider, [])
     instance = next((each for each in found if each.operation == row.operation), None)
     if instance is None:
-        return Response(managed_instance_item(call.state, row))
-    return Response(instance_item(call.state, row.spec.provider, row, instance))
+        return Response(make_item_from_machine_record(call.state, row))
+    return Response(make_instance_item(call.state, row.spec.provider, row, instance))
 
 
 async def delete_cloud_instance(call: Call) -> Response:
     """Delete a machine that the cluster has created, after its containers have moved to other nodes."""
-    row = _machine(call)
+    row = _require_machine(call)
     await call.propose(DeleteCloudMachine(name=row.name, force=call.query.boolean(FORCE.name)))
     done = "forgotten" if row.phase is MachinePhase.FAILED else "being deleted"
     return Response(Message(name=row.name, message=f"Machine is {done}"))
@@ -176,7 +183,7 @@ async def stop_cloud_instance(call: Call) -> Response:
 
 
 async def _change_power(call: Call, change: PowerChange) -> Response:
-    row = _machine(call)
+    row = _require_machine(call)
     if row.phase is not MachinePhase.CREATED:
         raise Conflict(f"machine {row.name!r} is {row.phase}")
     await call.deps.cloud.change_power(row.spec.provider, row.instance_id, change)
@@ -184,7 +191,7 @@ async def _change_power(call: Call, change: PowerChange) -> Response:
     return Response(Message(name=row.name, message=f"Machine is being {'started' if change == 'start' else 'stopped'}"))
 
 
-_ONE: dict[str, Any] = {
+_SINGLE_INSTANCE_ROUTE: dict[str, Any] = {
     "path": f"/cloud/instances/{{{_INSTANCE}}}",
     "subject": Subject("cloud_machines", _INSTANCE),
 }
@@ -215,7 +222,7 @@ ROUTES = (
         permission="cloud-instances:read",
         handler=get_cloud_instance,
         answer=CloudInstanceItem,
-        **_ONE,
+        **_SINGLE_INSTANCE_ROUTE,
     ),
     Route(
         method="DELETE",
@@ -224,17 +231,17 @@ ROUTES = (
         handler=delete_cloud_instance,
         parameters=(FORCE,),
         answer=Message,
-        **_ONE,
+        **_SINGLE_INSTANCE_ROUTE,
     ),
     *(
         Route(
             method="POST",
-            path=f"{_ONE['path']}/{change}",
+            path=f"{_SINGLE_INSTANCE_ROUTE['path']}/{change}",
             access=Access.ADMIN,
             permission="cloud-instances:update",
             handler=handler,
             answer=Message,
-            subject=_ONE["subject"],
+            subject=_SINGLE_INSTANCE_ROUTE["subject"],
             replicated=False,
         )
         for change, handler in (("start", start_cloud_instance), ("stop", stop_cloud_instance))

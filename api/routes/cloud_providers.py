@@ -32,7 +32,7 @@ async def _check_credentials(call: Call, provider: CloudProvider) -> None:
         raise InvalidRequest(str(error)) from error
 
 
-def _provider(call: Call) -> str:
+def _require_provider_name(call: Call) -> str:
     name = call.path["provider_name"]
     if name not in call.state.cloud_providers:
         raise NotFound(f"there is no cloud provider {name!r}")
@@ -44,28 +44,28 @@ async def list_instance_types(call: Call) -> Response:
 
     If the provider's prices could not be fetched, `problems` gives the reason.
     """
-    provider = _provider(call)
+    provider = _require_provider_name(call)
     offered = await call.deps.cloud.types(provider)
     # Sort, because providers return no stable order, and each page comes from a separate provider response.
-    answer = await call.paginate(sorted(offered.types, key=_cheapest_first), lambda item: item)
+    answer = await call.paginate(sorted(offered.types, key=_price_sort_key), lambda item: item)
     if not offered.price_problem:
         return answer
     return replace(answer, data={**answer.data, "problems": [ProviderProblem(provider, offered.price_problem)]})
 
 
-def _cheapest_first(kind: InstanceType) -> tuple[float, float, int, str]:
+def _price_sort_key(kind: InstanceType) -> tuple[float, float, int, str]:
     price = float("inf") if kind.hourly_price is None else kind.hourly_price
     return price, kind.cpu_cores, kind.memory_bytes, kind.name
 
 
 async def list_ssh_keys(call: Call) -> Response:
     """List the SSH keys that are registered with a provider."""
-    return await call.paginate(await call.deps.cloud.ssh_keys(_provider(call)), lambda item: item)
+    return await call.paginate(await call.deps.cloud.ssh_keys(_require_provider_name(call)), lambda item: item)
 
 
 async def list_cloud_networks(call: Call) -> Response:
     """List the networks and subnets of a provider's region."""
-    return await call.paginate(await call.deps.cloud.networks(_provider(call)), lambda item: item)
+    return await call.paginate(await call.deps.cloud.networks(_require_provider_name(call)), lambda item: item)
 
 
 ROUTES = (
@@ -80,7 +80,7 @@ ROUTES = (
     *(
         Route(
             method="GET",
-            path=f"{CLOUD_PROVIDER.path_of_one}/{path}",
+            path=f"{CLOUD_PROVIDER.item_path}/{path}",
             access=Access.VIEW,
             permission="cloud-providers:read",
             handler=handler,

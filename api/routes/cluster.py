@@ -7,7 +7,7 @@ from msgspec import Struct
 from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import NotFound
-from api.http.responses import Raw, Response
+from api.http.responses import RawResponse, Response
 from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
@@ -65,9 +65,9 @@ async def get_cluster(call: Call) -> Response:
     return Response(describe_cluster(call.state, call.deps))
 
 
-async def get_metrics(call: Call) -> Raw:
+async def get_metrics(call: Call) -> RawResponse:
     """Get the metrics of the responding node in the Prometheus text format."""
-    return Raw(call.deps.render_metrics(), "text/plain; version=0.0.4; charset=utf-8")
+    return RawResponse(call.deps.render_metrics(), "text/plain; version=0.0.4; charset=utf-8")
 
 
 ROUTES = (

@@ -9,9 +9,9 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from api.admission.host_access.admission import authorise_values
-from api.admission.host_access.delegates import authorise_image
-from api.admission.host_access.privileged_containers import Author
+from api.admission.host_access.admission import authorise_restricted_values
+from api.admission.host_access.delegates import authorise_image_change
+from api.admission.host_access.privileged_containers import RequestAuthor
 from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
@@ -24,7 +24,7 @@ from api.http.responses import Message, Response, Stream, encode
 from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.stacks.build_references import list_texts, substitute_build_secrets
+from api.stacks.build_references import list_substitutable_fields, substitute_build_secrets
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc
@@ -33,11 +33,11 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.container_values import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
-from consensus.model.secret_references import PREFIX, mask
+from consensus.model.secret_references import PREFIX, mask_secret_values
 from consensus.store.state import State
 from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
 
-EVENTS = "application/x-ndjson"
+BUILD_EVENTS_MEDIA_TYPE = "application/x-ndjson"
 _MAX_LINE_BYTES = 2 * 1024**2
 
 
@@ -65,7 +65,7 @@ class ClusterImageItem(Struct, frozen=True, kw_only=True):
     pushed_at: str
 
 
-def _item(state: State, image: ClusterImage) -> ClusterImageItem:
+def _make_image_item(state: State, image: ClusterImage) -> ClusterImageItem:
     version = image.current
     assert version is not None
     known = (state.nodes[holder] for holder in version.holders if holder in state.nodes)
@@ -77,7 +77,7 @@ def _item(state: State, image: ClusterImage) -> ClusterImageItem:
         size=version.size_bytes,
         architectures=version.architectures,
         nodes=[node.id for node in holders],
-        status="available" if any(node.holds_tasks for node in holders) else "unavailable" if holders else "lost",
+        status="available" if any(node.has_live_tasks for node in holders) else "unavailable" if holders else "lost",
         made_from=version.made_from,
         older=len(image.versions) - 1,
         pushed_at=format_utc(version.pushed_at_s),
@@ -91,7 +91,7 @@ IMAGE = ResourceType(
     table="cluster_images",
     has=lambda state, key: key in state.cluster_images and state.cluster_images[key].current is not None,
     order=lambda state: sorted(key for key, image in state.cluster_images.items() if image.current is not None),
-    item=lambda context, key: _item(context.state, context.state.cluster_images[key]),
+    item=lambda context, key: _make_image_item(context.state, context.state.cluster_images[key]),
     listing=Listing("images", ClusterImageItem),
 )
 
@@ -130,7 +130,7 @@ async def build(call: Call) -> Stream:
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
         "images": call.query.words("image"),
-        "options": _options(call.query.text("options") or "{}"),
+        "options": _parse_build_options(call.query.text("options") or "{}"),
     }
     try:
         request = msgspec.convert(fields, BuildRequest)
@@ -141,26 +141,26 @@ async def build(call: Call) -> Stream:
     need = RequiredPermission(Access.OPERATE, "apps:create")
     call.identity.authorise_in(need, request.namespace)
     if call.query.boolean("options_in_body"):
-        request = msgspec.structs.replace(request, options=_options(await pieces.read_line("options")))
+        request = msgspec.structs.replace(request, options=_parse_build_options(await pieces.read_line("options")))
     if request.options.has_credentials:
         request = msgspec.structs.replace(request, credentials=await pieces.read_credentials())
-    request, warnings = _resolve_references(call, request)
+    request, warnings = _substitute_secret_variables(call, request)
     request = add_secrets_digest(request, call.deps.fingerprint_key())
-    author = Author(call.identity, call.identity.without_run.reach(need))
-    authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
+    author = RequestAuthor(call.identity, call.identity.without_run.reach(need))
+    authorise_restricted_values(call.state, author, request.namespace, request.options, prefix="options.")
     for image in request.images:
-        authorise_image(call.state, author, request.namespace, image)
+        authorise_image_change(call.state, author, request.namespace, image)
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
     call.note(f"build of {', '.join(request.images)}")
     events = _prepend_warnings(warnings, builder.build(request, pieces))
-    return Stream(LongRunningBody(events, _line, call.services.closing), EVENTS)
+    return Stream(LongRunningBody(events, _encode_event_line, call.services.closing), BUILD_EVENTS_MEDIA_TYPE)
 
 
-def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
+def _substitute_secret_variables(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
     """Substitute the values of secret variables into the request, and return it with warnings. Raises ApiError."""
     from api.stacks.build_secret_values import list_build_passwords
 
-    texts, namespace = list_texts(request), request.namespace
+    texts, namespace = list_substitutable_fields(request), request.namespace
     # Builds without references must not depend on the stack's settings being readable.
     has_references = PREFIX.encode() in encode(texts)
     variables = (
@@ -168,8 +168,8 @@ def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest
     )
     values = select_secret_values(call, namespace, texts, variables)
     request, warnings = substitute_build_secrets(request, values)
-    if problem := next(_list_problems(request.options), None):
-        raise InvalidRequest(f"parameter 'options': {mask(problem, values)}")
+    if problem := next(_list_build_option_problems(request.options), None):
+        raise InvalidRequest(f"parameter 'options': {mask_secret_values(problem, values)}")
     return request, warnings
 
 
@@ -230,14 +230,14 @@ class _BuildBodyReader(AsyncIterator[bytes]):
         return piece or await anext(self._pieces)
 
 
-def _options(text: str | bytes) -> BuildOptions:
+def _parse_build_options(text: str | bytes) -> BuildOptions:
     try:
         return msgspec.json.decode(text, type=BuildOptions)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise InvalidRequest(f"parameter 'options': {reword_validation_error(str(error), BuildOptions)}") from None
 
 
-def _list_problems(options: BuildOptions) -> Iterator[str]:
+def _list_build_option_problems(options: BuildOptions) -> Iterator[str]:
     for name, problem in ContainerSettings(ulimits=options.ulimits).problems():
         yield f"{name}: {problem}"
     if "," in options.platform + "".join(options.platforms):
@@ -255,7 +255,7 @@ def _list_problems(options: BuildOptions) -> Iterator[str]:
             yield f"extra_hosts[{i}]: {error}"
 
 
-def _line(event: BuildEvent) -> bytes:
+def _encode_event_line(event: BuildEvent) -> bytes:
     return encode(event) + b"\n"
 
 
@@ -286,7 +286,7 @@ ROUTES = (
             ),
         ),
         upload=True,
-        media_type=EVENTS,
+        media_type=BUILD_EVENTS_MEDIA_TYPE,
         batchable=False,
         replicated=False,
     ),

@@ -16,7 +16,7 @@ from consensus.commands import SetSetting, UnsetSetting
 from consensus.encoding.timestamp import format_utc
 from consensus.model.setting import SettingDefinition, Value, kinds
 from consensus.model.tls_settings import TRUSTED_CA
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.store.state import State
 from runtime.outgoing_tls import check_private_cas
 
@@ -42,7 +42,7 @@ class SettingBody(Struct, frozen=True, forbid_unknown_fields=True):
     value: Value
 
 
-def setting_item(state: State, kind: SettingDefinition) -> SettingItem:
+def make_setting_item(state: State, kind: SettingDefinition) -> SettingItem:
     stored = state.settings.get(kind.key)
     return SettingItem(
         key=kind.key,
@@ -60,19 +60,19 @@ SETTING = ResourceType(
     permission="cluster:read",
     has=lambda state, key: key in kinds(),
     order=lambda state: list(kinds()),
-    item=lambda context, key: setting_item(context.state, kinds()[key]),
+    item=lambda context, key: make_setting_item(context.state, kinds()[key]),
     listing=Listing("settings", SettingItem),
 )
 
 
 async def get_setting(call: Call) -> Response:
     """Get a cluster setting."""
-    return Response(setting_item(call.state, _kind(call)))
+    return Response(make_setting_item(call.state, _require_setting_definition(call)))
 
 
 async def set_setting(call: Call) -> Response:
     """Change a cluster setting."""
-    kind = _kind(call)
+    kind = _require_setting_definition(call)
     body = await call.decode_body(SettingBody)
     try:
         value = kind.checked(body.value)
@@ -81,7 +81,7 @@ async def set_setting(call: Call) -> Response:
     except ValueError as error:
         # Validate before proposing, since a URL with credentials must not enter the Raft log.
         raise InvalidRequest(str(error)) from None
-    _require_level(call, kind.key)
+    _require_feature_level(call, kind.key)
     await call.propose(SetSetting(kind.key, body.value))
     return Response(Message(name=kind.key, message="Setting changed successfully"))
 
@@ -89,12 +89,12 @@ async def set_setting(call: Call) -> Response:
 async def unset_setting(call: Call) -> Response:
     """Reset a cluster setting to its default."""
     key = call.path["key"]
-    _require_level(call, key)
+    _require_feature_level(call, key)
     await call.propose(UnsetSetting(key))
     return Response(Message(name=key, message="Setting restored to its default"))
 
 
-def _require_level(call: Call, key: str) -> None:
+def _require_feature_level(call: Call, key: str) -> None:
     """Refuse a setting that needs a higher feature level than the cluster has, with a message that says so.
 
     The state machine would only say that there is no such setting, because it must respond exactly as older versions
@@ -102,10 +102,10 @@ def _require_level(call: Call, key: str) -> None:
     """
     kind = kinds().get(key)
     if kind is not None and kind.level > call.state.feature_level:
-        raise translate_refusal(refuse_level(call.state.feature_level, kind.level))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, kind.level))
 
 
-def _kind(call: Call) -> SettingDefinition:
+def _require_setting_definition(call: Call) -> SettingDefinition:
     key = call.path["key"]
     kind = kinds().get(key)
     if kind is None:

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from api.admission.secret_references import admit_content
+from api.admission.secret_references import check_content_references
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
@@ -23,9 +23,9 @@ from api.views.versions import (
     ConfigFileDetail,
     ConfigFileItem,
     VersionItem,
-    config_file_detail,
-    config_file_item,
-    version_items,
+    list_version_items,
+    make_config_file_detail,
+    make_config_file_item,
 )
 from consensus.authorization.access import Access
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
@@ -90,8 +90,8 @@ CONFIG_FILE = ResourceType(
     plural="config_files",
     permission="config-files:read",
     table="config_files",
-    item=lambda context, key: config_file_item(context.state.config_files[key]),
-    detail=lambda context, key: config_file_detail(context.state, context.state.config_files[key]),
+    item=lambda context, key: make_config_file_item(context.state.config_files[key]),
+    detail=lambda context, key: make_config_file_detail(context.state, context.state.config_files[key]),
     listing=Listing("config_files", ConfigFileItem),
     type=ConfigFileDetail,
 )
@@ -119,7 +119,7 @@ async def get_config_file_content(call: Call) -> Response:
 
 async def create(call: Call) -> Response:
     """Create a config file."""
-    body = await call.place_new_row(await call.decode_body(ConfigFileBody))
+    body = await call.resolve_new_namespace(await call.decode_body(ConfigFileBody))
     content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
     by = call.identity.username
     row = ConfigFile(
@@ -147,7 +147,7 @@ async def update(call: Call) -> Response:
     content = None
     if body.content is not None:
         content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
-        admit_content(call.state, "config_files", key, "content", content)
+        check_content_references(call.state, "config_files", key, "content", content)
     # Predict the version in a batch, since the state after an atomic batch also includes its later operations.
     version = _predict_version(call, key, content) if call.is_batched else None
     await call.propose(
@@ -182,7 +182,7 @@ async def delete(call: Call) -> Response:
 
 async def list_config_versions(call: Call) -> Response:
     """List the versions of a config file, newest first."""
-    return await call.paginate(version_items(call.state, "config_files", _file(call)), lambda item: item)
+    return await call.paginate(list_version_items(call.state, "config_files", _file(call)), lambda item: item)
 
 
 _FILE = Subject("config_files", "config_file_name")

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.privileged_containers import authorise_entry
+from api.admission.host_access.privileged_containers import authorise_container_access
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.dispatch.call import Call
-from api.http.byte_body import Archive
+from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.containers import find_placed
+from api.routes.containers import require_placed_task
 from consensus.authorization.access import Access
 from consensus.model.task import Task
 
@@ -20,32 +20,32 @@ _TAR = "application/x-tar"
 
 async def read(call: Call) -> Stream:
     """Download a file or directory of a container as a tar archive."""
-    task, path = _find(call), _path(call)
+    task, path = _require_accessible_task(call), _parse_path_parameter(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     pieces = call.deps.containers.read_files(task, path, container=container)
     call.note(f"files copied from {path}")
-    return Stream(Archive(pieces, call.services.closing), _TAR)
+    return Stream(VolumeArchiveBody(pieces, call.services.closing), _TAR)
 
 
 async def write(call: Call) -> Response:
     """Extract a tar archive into an existing directory of a container."""
-    task, path = _find(call), _path(call)
+    task, path = _require_accessible_task(call), _parse_path_parameter(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     await call.deps.containers.write_files(task, path, call.pieces, container=container)
     call.note(f"files copied to {path}")
     return Response(Message(name=task.id, message=f"Files copied to {path}"))
 
 
-def _find(call: Call) -> Task:
+def _require_accessible_task(call: Call) -> Task:
     """Return the container that the path names, after checking that the client may access its files. Raises
     ApiError.
     """
-    task = find_placed(call)
-    authorise_entry(call.state, call.author, task, f"container {task.id}")
+    task = require_placed_task(call)
+    authorise_container_access(call.state, call.author, task, f"container {task.id}")
     return task
 
 
-def _path(call: Call) -> str:
+def _parse_path_parameter(call: Call) -> str:
     """Return the `path` parameter as an absolute path. Raises InvalidRequest if it is missing or invalid."""
     path = call.query.text("path")
     if not path or "\0" in path:

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.containers import former_containers
-from api.containers.app_logs import LogQuery, LogSource, make_app_source, merge_logs
+from api.containers.app_logs import LogQuery, LogSource, make_app_log_source, merge_logs
 from api.containers.log_cursor import HEADER, LogCursor
 from api.containers.log_stream import (
     EVENTS,
@@ -20,10 +20,10 @@ from api.containers.log_stream import (
     TEXT,
     LogBody,
     LogFormat,
-    add_times,
     encode_frames,
     format_text,
-    prefix_times,
+    prefix_timestamps,
+    with_timestamps,
 )
 from api.containers.replica_containers import CONTAINER as CONTAINER_NAME
 from api.containers.replica_containers import choose_container
@@ -31,7 +31,7 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import list_page
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Raw, Response, Stream
+from api.http.responses import RawResponse, Response, Stream
 from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
@@ -39,12 +39,12 @@ from api.resources.subject import Subject
 from api.views.container import (
     ContainerDetail,
     ContainerItem,
-    container_detail,
-    container_item,
+    find_revision_number,
     is_engine_down,
     is_node_restarting,
     is_state_unknown,
-    revision_number,
+    make_container_detail,
+    make_container_item,
 )
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
@@ -93,7 +93,7 @@ def find(call: Call) -> Task:
     return call.require_row(call.state.tasks, "container_id", "container")
 
 
-def find_placed(call: Call) -> Task:
+def require_placed_task(call: Call) -> Task:
     """Return the task (container) that the request's path names.
 
     Raises NotFound if the task does not exist, or is not placed on a node.
@@ -114,12 +114,12 @@ CONTAINER = ResourceType(
     rank=lambda task: (task.app, task.slot, task.created_at_s),
     finders={
         "app": lambda state, name: (
-            key for app in state.list_owners(name) for key in state.task_ids_by_app.get(app, ())
+            key for app in state.list_workload_keys_by_name(name) for key in state.task_ids_by_app.get(app, ())
         ),
         "node_id": lambda state, node_id: (task.id for task in state.list_node_tasks(node_id)),
     },
-    item=lambda context, key: container_item(context.state, context.state.tasks[key]),
-    detail=lambda context, key: container_detail(context.state, context.state.tasks[key], last_check_s=None),
+    item=lambda context, key: make_container_item(context.state, context.state.tasks[key]),
+    detail=lambda context, key: make_container_detail(context.state, context.state.tasks[key], last_check_s=None),
     listing=Listing("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
     type=ContainerDetail,
     strings={"app": "app_name"},
@@ -141,9 +141,9 @@ async def list_containers(call: Call) -> Response:
             is_state_unknown(state, task),
             is_node_restarting(state, task),
             is_engine_down(state, task),
-            revision_number(state, task),
+            find_revision_number(state, task),
         )
-        return items.get((task.id, *derived), task, lambda: container_item(state, task))
+        return items.get((task.id, *derived), task, lambda: make_container_item(state, task))
 
     return await list_page(call, CONTAINER, context, item)
 
@@ -151,11 +151,11 @@ async def list_containers(call: Call) -> Response:
 async def get_container(call: Call) -> Response:
     """Get a container with its settings."""
     task, context = find(call), call.read_context
-    detail = container_detail(context.state, task, last_check_s=await _last_check_s(call, task))
+    detail = make_container_detail(context.state, task, last_check_s=await _fetch_last_health_check_s(call, task))
     return Response(CONTAINER.hide_values(context, task.id, detail))
 
 
-async def _last_check_s(call: Call, task: Task) -> float | None:
+async def _fetch_last_health_check_s(call: Call, task: Task) -> float | None:
     """Return the time of the last health check, or None if the node does not report it within `LAST_CHECK_WAIT_S`."""
     if task.node_id is None or task.status.state is not TaskState.RUNNING:
         return None
@@ -167,7 +167,7 @@ async def _last_check_s(call: Call, task: Task) -> float | None:
     return None
 
 
-def log_query(call: Call) -> LogQuery:
+def parse_log_query(call: Call) -> LogQuery:
     """Parse the request's parameters into a log query. Raises InvalidRequest."""
     query = call.query
     selection = LogQuery(
@@ -175,7 +175,7 @@ def log_query(call: Call) -> LogQuery:
         since_s=query.time_s("since"),
         until_s=query.time_s("until"),
         follow=query.boolean("follow"),
-        search=_search(call),
+        search=_parse_log_search(call),
     )
     if selection.since_s is not None and selection.until_s is not None and selection.until_s < selection.since_s:
         raise InvalidRequest("parameter 'until': expected a time after 'since'")
@@ -194,7 +194,7 @@ def _read_cursor(call: Call) -> LogCursor | None:
     return LogCursor(header, 0.0 if call.query.integer("tail") is None else call.now_s)
 
 
-def _search(call: Call) -> LogSearch | None:
+def _parse_log_search(call: Call) -> LogSearch | None:
     text, ignore_case = call.query.text("grep"), call.query.boolean("ignore_case")
     if text is None:
         if ignore_case:
@@ -211,10 +211,10 @@ def _choose_log_format(call: Call) -> LogFormat | None:
     return FRAMES if MULTIPLEXED in accepted else EVENTS if "text/event-stream" in accepted else None
 
 
-def log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]]) -> Stream:
+def make_log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]]) -> Stream:
     form = _choose_log_format(call) or TEXT
     if call.query.boolean("timestamps"):
-        form = add_times(form)
+        form = with_timestamps(form)
     body = LogBody(
         lines,
         form,
@@ -243,15 +243,15 @@ async def collect_log_lines(
     return list(kept), left_out
 
 
-def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Response | Raw:
+def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Response | RawResponse:
     if call.query.boolean("timestamps"):
-        lines = prefix_times(lines)
+        lines = prefix_timestamps(lines)
     if _choose_log_format(call) is not FRAMES:
         return Response(LogsAnswer(format_text(lines), left_out > 0))
     if left_out:
         words = f"[hivemind: {left_out} older lines are left out: --tail or --since show fewer, and --follow all]"
         lines = [LogLine("stderr", lines[0].timestamp_s, words.encode()), *lines]
-    return Raw(encode_frames(lines), MULTIPLEXED)
+    return RawResponse(encode_frames(lines), MULTIPLEXED)
 
 
 async def _find_task_with_logs(call: Call) -> Task:
@@ -271,14 +271,14 @@ async def _find_task_with_logs(call: Call) -> Task:
                         created_at_s=deployment.created_at_s,
                         node_id=replica.node_id,
                     )
-        if (former := await former_containers.find_by_id(call, container_id)) is not None:
+        if (former := await former_containers.find_removed_by_id(call, container_id)) is not None:
             return former
-    return find_placed(call)
+    return require_placed_task(call)
 
 
-async def get_logs(call: Call) -> Response | Raw | Stream:
+async def get_logs(call: Call) -> Response | RawResponse | Stream:
     """Get the logs of a container."""
-    query = log_query(call)
+    query = parse_log_query(call)
     task = await _find_task_with_logs(call)
     spec = call.state.specs.get((task.app, task.revision))
     lines = call.deps.containers.logs(
@@ -291,54 +291,60 @@ async def get_logs(call: Call) -> Response | Raw | Stream:
         container="" if spec is None else choose_container(spec, call.query.text("container")),
     )
     if query.follow:
-        return log_stream(call, lines)
+        return make_log_stream(call, lines)
     return _format_logs_response(call, *await collect_log_lines(lines))
 
 
-async def get_app_logs(call: Call) -> Response | Raw | Stream:
+async def get_app_logs(call: Call) -> Response | RawResponse | Stream:
     """Get the logs of all replicas of an app, or of the retained runs of a stack's scheduled service."""
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is not None:
-        return await respond_with_logs(call, make_app_source(name), app.spec, apps=[(app.spec.namespace, short(name))])
+        return await respond_with_logs(
+            call, make_app_log_source(name), app.spec, apps=[(app.spec.namespace, short(name))]
+        )
     job = call.state.jobs.get(name)
     if job is not None and STACK_LABEL in job.spec.labels and call.reach.holds(job.spec.namespace):
-        return await respond_with_logs(call, make_app_source(name), job.spec)
+        return await respond_with_logs(call, make_app_log_source(name), job.spec)
     namespace = split(name)[0] or call.default_namespace
     if call.query.boolean("previous") and call.reach.holds(namespace):
         apps, stopping = [(namespace, short(name))], call.state.list_app_tasks(name)
-        former, notices = await former_containers.find_by_apps(call, apps)
+        former, notices = await former_containers.find_removed_by_apps(call, apps)
         if stopping and not call.state.list_app_tasks(name):
             # The app's last containers were removed while the nodes were being queried.
-            former, notices = await former_containers.find_by_apps(call, apps)
+            former, notices = await former_containers.find_removed_by_apps(call, apps)
         if former or call.state.list_app_tasks(name):
-            return await _respond_with_merged_logs(call, make_app_source(name), log_query(call), former, notices)
+            return await _respond_with_merged_logs(
+                call, make_app_log_source(name), parse_log_query(call), former, notices
+            )
     raise NotFound(f"there is no app {name!r}")
 
 
 async def respond_with_logs(
     call: Call, source: LogSource, spec: WorkloadSpec | None = None, *, apps: Iterable[tuple[str, str]] = ()
-) -> Response | Raw | Stream:
+) -> Response | RawResponse | Stream:
     """Respond with the logs of all containers of `source` that the query selects. Raises InvalidRequest.
 
     `spec` supplies the container names that the query may choose from. Without it, the main containers are read. `apps`
     lists the (namespace, name) of each app whose removed containers the query may include.
     """
-    query = log_query(call)
+    query = parse_log_query(call)
     if spec is not None:
         query = replace(query, container=choose_container(spec, call.query.text("container")))
-    former, notices = await former_containers.find_by_apps(call, apps) if call.query.boolean("previous") else ([], [])
+    former, notices = (
+        await former_containers.find_removed_by_apps(call, apps) if call.query.boolean("previous") else ([], [])
+    )
     return await _respond_with_merged_logs(call, source, query, former, notices)
 
 
 async def _respond_with_merged_logs(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
-) -> Response | Raw | Stream:
+) -> Response | RawResponse | Stream:
     lines = merge_logs(
         call.deps.replica, call.deps.containers, source, query, now_s=call.now_s, former=former, notices=notices
     )
     if query.follow:
-        return log_stream(call, lines)
+        return make_log_stream(call, lines)
     kept, left_out = await collect_log_lines(lines)
     # The sort is stable, so each container's lines keep their order.
     kept.sort(key=lambda line: line.timestamp_s)
@@ -347,7 +353,7 @@ async def _respond_with_merged_logs(
 
 async def get_stats(call: Call) -> Response:
     """Get the resource usage of a container."""
-    task = find_placed(call)
+    task = require_placed_task(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     stats = await call.deps.containers.stats(task, container=container)
     return Response(

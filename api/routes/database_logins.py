@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.admission.host_access.privileged_containers import authorise_entry, authorise_power
+from api.admission.host_access.privileged_containers import authorise_container_access, authorise_node_access
 from api.deploy_engine.database_specs import ENGINE_LABEL
 from api.deploy_engine.settings_store import translate_unavailable
 from api.dispatch.call import Call
@@ -12,16 +12,16 @@ from api.http.errors import NotFound
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.views.database_commands import DatabaseCommand, choose_local_port, list_commands
+from api.views.database_commands import DatabaseCommand, choose_local_port, list_example_commands
 from consensus.authorization.access import Access
-from consensus.model.added_database import find_added_volume, name_password
+from consensus.model.added_database import find_added_database_volume, name_password_secret
 from consensus.model.app import App
 from consensus.model.database_logins import LOGINS, Engine
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.queries.apps.new_versions import find_new_versions
-from consensus.queries.stacks.database_passwords import find_following_server, list_outdated_apps
-from consensus.queries.stacks.stack_deploys import find_row, list_replicas
+from consensus.queries.stacks.database_passwords import find_auto_rotating_server, list_outdated_apps
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_replicas
 
 
 class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):
@@ -59,14 +59,14 @@ class DatabaseUrlAnswer(Struct, frozen=True, kw_only=True):
     password: str
 
 
-def _find(call: Call) -> tuple[App, Engine, Secret]:
+def _require_added_database(call: Call) -> tuple[App, Engine, Secret]:
     """Return the database's app, its engine and the secret that holds its password. Raises NotFound."""
     app = call.require_row(call.state.apps, "app_name", "app")
-    name, volume = short(app.name), call.state.volumes.get(find_added_volume(app.spec) or "")
+    name, volume = short(app.name), call.state.volumes.get(find_added_database_volume(app.spec) or "")
     engine = next((each for each in LOGINS if volume is not None and volume.labels.get(ENGINE_LABEL) == each), None)
     if engine is None:
         raise NotFound(f"{name} is not a database from `hivemind database add`")
-    return app, engine, find_row(call.state, "secrets", app.spec.namespace, name_password(name))
+    return app, engine, find_row_by_name(call.state, "secrets", app.spec.namespace, name_password_secret(name))
 
 
 async def get_database_login(call: Call) -> Response:
@@ -74,7 +74,7 @@ async def get_database_login(call: Call) -> Response:
 
     They include the commands that connect a local client and import a dump.
     """
-    app, engine, secret = _find(call)
+    app, engine, secret = _require_added_database(call)
     name, stack, outdated = short(app.name), app.spec.namespace, list_outdated_apps(call.state, secret)
     answer = DatabaseLoginAnswer(
         name=name,
@@ -82,10 +82,10 @@ async def get_database_login(call: Call) -> Response:
         engine=engine,
         url=LOGINS[engine].make_url(name, "***"),
         password_secret=short(secret.name),
-        applies_password=find_following_server(call.state, secret) is not None,
+        applies_password=find_auto_rotating_server(call.state, secret) is not None,
         outdated_apps=[short(each.name) for each in outdated],
         stuck_apps=[short(each.name) for each in outdated if not (each.rollout or find_new_versions(call.state, each))],
-        commands=list_commands(stack, name, engine),
+        commands=list_example_commands(stack, name, engine),
     )
     return Response(answer)
 
@@ -95,13 +95,13 @@ async def get_database_url(call: Call) -> Response:
 
     The request is recorded in the audit log.
     """
-    app, engine, secret = _find(call)
+    app, engine, secret = _require_added_database(call)
     state, name, login = call.state, short(app.name), LOGINS[engine]
     # Require the same permissions as for exec, since a command in the server's container could read the password
     # anyway.
-    authorise_power(state, call.author, app.spec, f"database {name}")
+    authorise_node_access(state, call.author, app.spec, f"database {name}")
     for task in list_replicas(state, app):
-        authorise_entry(state, call.author, task, f"database {name}")
+        authorise_container_access(state, call.author, task, f"database {name}")
     version = next(mount.used_version for mount in app.spec.secrets if mount.name == secret.name) or secret.version
     with translate_unavailable():
         password = call.deps.secret_values.open(state, secret.name, version).decode(errors="replace")

@@ -8,7 +8,7 @@ import trio
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.operation_lock import lock_volume
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -18,19 +18,19 @@ from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import choose_data_node, find_schedule
+from api.routes.volume_data import choose_data_node, require_backup_schedule
 from api.specs import image_pins
 from api.specs.data_access import authorise_data_access
 from api.views.database import DatabaseItem, make_database_item
 from consensus.apply import legacy_conflicts
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.container import image_problems
-from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, ServerImage, guess_major
+from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, ServerImage, guess_postgres_major
 from consensus.model.health_check import HealthCheck
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
@@ -38,8 +38,8 @@ from consensus.model.namespace import Name, format_for_command, short
 from consensus.model.operation import Activity, Step
 from consensus.model.volume import Volume
 from consensus.queries.backups.undo import describe_retention
-from consensus.queries.namespaces import WORKLOADS, map_namespaces
-from consensus.queries.nodes.resumption import explain_no_restart
+from consensus.queries.namespaces import WORKLOADS, make_namespace_lookup
+from consensus.queries.nodes.resumption import explain_restart_blocker
 from consensus.queries.stacks.operations import explain_upgrade_refusal
 from consensus.queries.volumes.copy_records import describe_unreachable_data, find_live_copy
 from consensus.queries.volumes.databases import apply_server_image, list_readable_archives
@@ -50,7 +50,7 @@ from runtime.volumes.backups.names import parse_name
 _RESTORED_PATH = "/restored"
 _MAX_NAME_LENGTH = 63
 _SERVER_START_TIMEOUT_S = 300.0
-_INHERITED = (
+_INHERITED_APP_FIELDS = (
     *("namespace", "resolve_image", "pull_policy", "entrypoint", "command", "args", "secrets", "configs"),
     *("user", "group_add", "fs_group", "read_only", "scratch", "shm_size", "ulimits", "stop_signal", "tolerations"),
 )
@@ -173,7 +173,7 @@ DATABASE = ResourceType(
 )
 
 
-def _find_database(call: Call) -> tuple[Database, DataFacts]:
+def _require_database(call: Call) -> tuple[Database, DataFacts]:
     """Return the managed database that the path names, and the facts about its data. Raises NotFound, Conflict."""
     app = call.require_row(call.state.apps, "app_name", "app")
     database = call.state.databases.get(app.name)
@@ -184,7 +184,7 @@ def _find_database(call: Call) -> tuple[Database, DataFacts]:
     return database, database.data
 
 
-def _choose_reader(call: Call, database: Database, data: DataFacts, requested: str | None = None) -> str:
+def _choose_archive_reader_node(call: Call, database: Database, data: DataFacts, requested: str | None = None) -> str:
     """Choose the node that reads the WAL archives. Raises Conflict if the database has no archive."""
     if not list_readable_archives(call.state, data):
         raise Conflict(
@@ -196,10 +196,10 @@ def _choose_reader(call: Call, database: Database, data: DataFacts, requested: s
 
 async def list_restore_ranges(call: Call) -> Response:
     """List the time ranges available for point-in-time recovery of a database."""
-    database, data = _find_database(call)
+    database, data = _require_database(call)
     ranges, problems = [], []
     if list_readable_archives(call.state, data):
-        found = await call.deps.nodes.call(_choose_reader(call, database, data), RANGES, database.app)
+        found = await call.deps.nodes.call(_choose_archive_reader_node(call, database, data), RANGES, database.app)
         problems = [f"schedule {short(name)}: {problem}" for name, problem in found.problems.items()]
         ranges = [
             RestoreRangeView(
@@ -227,27 +227,27 @@ async def restore_database(call: Call) -> Response:
     data is ready.
     """
     body = await call.decode_body(DatabaseRestoreBody)
-    database, data = _find_database(call)
-    at_s = None if body.to == "latest" else _read_time(call, body.to)
+    database, data = _require_database(call)
+    at_s = None if body.to == "latest" else _parse_restore_time(call, body.to)
     if body.replace and body.new_name is not None:
         raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
     if body.replace and (
         upgrading := explain_upgrade_refusal(call.state, database.app)
-        or legacy_conflicts.explain_upgrading(call.state, database.app)
+        or legacy_conflicts.explain_upgrade_conflict(call.state, database.app)
     ):
         raise Conflict(upgrading)
     if body.dry_run:
         return await _restore_database(call, body, at_s)
-    node_id = _choose_reader(call, database, data, body.node)
+    node_id = _choose_archive_reader_node(call, database, data, body.node)
     title = f"the point-in-time restore of database {short(database.app)}"
     async with lock_volume(
         call, data.volume, node_id, title, step=Step.UNDO, activity=Activity.POINT_RESTORE, replaces=body.replace
     ):
-        await _await_server(call, database.app)
+        await _wait_for_server_start(call, database.app)
         return await _restore_database(call, body, at_s)
 
 
-async def _await_server(call: Call, app: str) -> None:
+async def _wait_for_server_start(call: Call, app: str) -> None:
     """Wait until the database's server has started. After a stack restore, its volume is unknown until then."""
     replica = call.deps.replica
     with trio.move_on_after(_SERVER_START_TIMEOUT_S):
@@ -256,19 +256,23 @@ async def _await_server(call: Call, app: str) -> None:
 
 
 async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float | None) -> Response:
-    database, data = _find_database(call)
-    spec, node_id = call.state.apps[database.app].spec, _choose_reader(call, database, data, body.node)
-    if body.replace and (problem := explain_no_restart(call.state, data.volume, node_id)):
+    database, data = _require_database(call)
+    spec, node_id = call.state.apps[database.app].spec, _choose_archive_reader_node(call, database, data, body.node)
+    if body.replace and (problem := explain_restart_blocker(call.state, data.volume, node_id)):
         raise Conflict(problem)
     name = (
         short(database.app)
         if body.replace
         else body.new_name or f"{short(database.app)[: _MAX_NAME_LENGTH - 9]}-restored"
     )
-    volume = data.volume if body.replace else await _check_restored_app(call, spec, name)
+    volume = data.volume if body.replace else await _check_can_create_restored_app(call, spec, name)
     schedule = ""
     if body.schedule is not None:
-        schedule = POLICY_ARCHIVE if short(body.schedule) == POLICY_ARCHIVE else find_schedule(call, body.schedule).name
+        schedule = (
+            POLICY_ARCHIVE
+            if short(body.schedule) == POLICY_ARCHIVE
+            else require_backup_schedule(call, body.schedule).name
+        )
     request = RestoreRequest(
         app=database.app,
         at_s=at_s,
@@ -285,14 +289,16 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     at_s = restored.until_s if at_s is None else at_s
     when = f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
     if body.dry_run:
-        message = _describe_plan(call, name, data, restored, when, replaces=body.replace)
+        message = _describe_dry_run_restore(call, name, data, restored, when, replaces=body.replace)
     elif body.replace:
-        message = await _replace_data(call, database, data, node_id, restored, when)
+        message = await _replace_live_data(call, database, data, node_id, restored, when)
     else:
         spec = spec if restored.image is None else apply_server_image(spec, data.volume, restored.image)
         row = Volume(name=volume, namespace=spec.namespace, created_at_s=call.now_s, node_id=node_id)
         await call.propose(CreateVolume(volume=row, engine_name=restored.engine_name))
-        await call.follow_up().propose(DeployApp(_make_restored_app_spec(call, spec, name, restored.directory)))
+        await call.copy_for_next_command().propose(
+            DeployApp(_make_restored_app_spec(call, spec, name, restored.directory))
+        )
         argument = format_for_command(name, spec.namespace)
         message = (
             f"App {name} has the data of {when}. It has no network: `hivemind exec -it {argument} -- psql -U"
@@ -325,7 +331,7 @@ def _warn_about_later_backups(call: Call, data: DataFacts, restored: Restored) -
     ]
 
 
-def _read_time(call: Call, text: str) -> float:
+def _parse_restore_time(call: Call, text: str) -> float:
     try:
         at_s = parse_time(text)
     except ValueError as error:
@@ -336,13 +342,13 @@ def _read_time(call: Call, text: str) -> float:
     return at_s
 
 
-async def _check_restored_app(call: Call, spec: AppSpec, name: str) -> str:
+async def _check_can_create_restored_app(call: Call, spec: AppSpec, name: str) -> str:
     """Check that the new app and volume can be created, before the slow restore, and return the volume's key."""
     state, namespace = call.state, spec.namespace
     for permission in ("apps:create", "volumes:create"):
         call.identity.authorise_in(RequiredPermission(Access.OPERATE, permission), namespace)
-    volume = find_or_make_key(map_namespaces(state, "volumes"), namespace, name)
-    app = find_or_make_key(map_namespaces(state, *WORKLOADS), namespace, name)
+    volume = find_or_make_key(make_namespace_lookup(state, "volumes"), namespace, name)
+    app = find_or_make_key(make_namespace_lookup(state, *WORKLOADS), namespace, name)
     if volume in state.volumes or app in state.apps or app in state.jobs:
         raise Conflict(f"new_name: there is an app or a volume {name!r} already: delete both, or choose another name")
     beside = _make_restored_app_spec(call, spec, name, "")
@@ -359,10 +365,10 @@ def _make_restored_app_spec(call: Call, live: AppSpec, name: str, directory: str
 
     It has no network, because it would otherwise run the live database's jobs and subscriptions.
     """
-    spec = as_written(call.state, live)
+    spec = to_user_facing_spec(call.state, live)
     data = VolumeMount(name=name, mount_path=_RESTORED_PATH, no_copy=True)
     return AppSpec(
-        **{field: getattr(spec, field) for field in _INHERITED},
+        **{field: getattr(spec, field) for field in _INHERITED_APP_FIELDS},
         **image_fields(spec),
         name=name,
         env={**spec.env, "PGDATA": f"{_RESTORED_PATH}/{directory}".removesuffix("/")},
@@ -375,15 +381,17 @@ def _make_restored_app_spec(call: Call, live: AppSpec, name: str, directory: str
     )
 
 
-def _describe_plan(call: Call, name: str, data: DataFacts, restored: Restored, when: str, *, replaces: bool) -> str:
+def _describe_dry_run_restore(
+    call: Call, name: str, data: DataFacts, restored: Restored, when: str, *, replaces: bool
+) -> str:
     image = "" if restored.image is None else f", with {restored.image.image}"
     if not replaces:
         return f"A new app {name} would get the data of {when}{image}"
-    kept = _describe_kept(call, data, "Its current data")
+    kept = _describe_retained_data(call, data, "Its current data")
     return f"Database {name} loses all commits after {when}, and restarts{image}{kept}"
 
 
-def _describe_kept(call: Call, data: DataFacts, subject: str) -> str:
+def _describe_retained_data(call: Call, data: DataFacts, subject: str) -> str:
     """Return an extra sentence about what happens to the replaced data, or "" if the volume has none."""
     volume = call.state.volumes[data.volume]
     live = find_live_copy(call.state, volume.name, volume.node_id)
@@ -394,7 +402,7 @@ def _describe_kept(call: Call, data: DataFacts, subject: str) -> str:
     return f". {subject} is kept {describe_retention(call.state, volume)}"
 
 
-async def _replace_data(
+async def _replace_live_data(
     call: Call, database: Database, data: DataFacts, node_id: str, restored: Restored, when: str
 ) -> str:
     command = RestoreDatabase(
@@ -405,7 +413,7 @@ async def _replace_data(
         cause=f"the restore to {when}",
         image=restored.image,
     )
-    kept = _describe_kept(call, data, "The previous data")
+    kept = _describe_retained_data(call, data, "The previous data")
     await call.propose(command)
     return f"Database {short(database.app)} restarts with the data of {when}{kept}"
 
@@ -417,9 +425,9 @@ async def upgrade_database(call: Call) -> Response:
     rolled back. Otherwise the previous data is kept for an undo.
     """
     body = await call.decode_body(DatabaseUpgradeBody)
-    database, data = _find_database(call)
-    refuse_problems(image_problems("image", body.image))
-    if (major := guess_major(body.image)) is not None and major <= data.major:
+    database, data = _require_database(call)
+    raise_for_problems(image_problems("image", body.image))
+    if (major := guess_postgres_major(body.image)) is not None and major <= data.major:
         raise InvalidRequest(
             f"image: expected a later version than PostgreSQL {data.major}, got {body.image!r};"
             " a minor version needs only a deploy"
@@ -444,7 +452,7 @@ async def cancel_database_upgrade(call: Call) -> Response:
     key = call.require_row(call.state.apps, "app_name", "app").name
     known = call.state.databases.get(key)
     # An upgrade may be waiting for the server to start on restored data.
-    database = known if known is not None and known.upgrade is not None else _find_database(call)[0]
+    database = known if known is not None and known.upgrade is not None else _require_database(call)[0]
     if database.upgrade is None or not database.upgrade.is_active:
         raise Conflict(f"database {short(database.app)!r} is not being upgraded")
     problem = "It was cancelled" if database.upgrade.start else "It was cancelled. The data is unchanged"

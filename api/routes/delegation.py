@@ -59,7 +59,7 @@ def authorise_grant(call: Call, grant: Grant, *, what: str) -> None:
     require_non_expiring(call, what)
 
 
-def limit_expiry(call: Call, wanted_s: float | None) -> float | None:
+def cap_expiry_at_client_key(call: Call, wanted_s: float | None) -> float | None:
     """Return the expiry for a new key or join token: `wanted_s`, capped at the expiry of the client's API key.
 
     Times are Unix time, and None means never.

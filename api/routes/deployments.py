@@ -8,7 +8,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
@@ -27,13 +27,13 @@ from api.views.deployment import (
     DeploymentItem,
     DeploymentProgress,
     RevisionItem,
-    deployment_detail,
-    deployment_item,
-    deployment_progress,
-    revision_item,
+    make_deployment_detail,
+    make_deployment_item,
+    make_deployment_progress,
+    make_revision_item,
 )
-from api.views.fields import same_fields
-from consensus.apply.naming import as_written
+from api.views.fields import extract_struct_fields
+from consensus.apply.naming import to_user_facing_spec
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.commands import (
     AnyCommand,
@@ -129,11 +129,11 @@ class UpdateAnswer(Struct, frozen=True, omit_defaults=True):
     warnings: list[str] = []
 
 
-def _deployment(call: Call) -> Deployment:
+def _require_deployment(call: Call) -> Deployment:
     return call.require_row(call.state.deployments, "id", "deployment")
 
 
-def _app(call: Call) -> App:
+def _require_app(call: Call) -> App:
     return call.require_row(call.state.apps, "app_name", "app")
 
 
@@ -143,8 +143,8 @@ DEPLOYMENT = ResourceType(
     permission="deployments:read",
     table="deployments",
     rank=lambda row: (-row.created_at_s,),
-    item=lambda context, key: deployment_item(context.state, context.state.deployments[key], context.now_s),
-    detail=lambda context, key: deployment_detail(context.state, context.state.deployments[key], context.now_s),
+    item=lambda context, key: make_deployment_item(context.state, context.state.deployments[key], context.now_s),
+    detail=lambda context, key: make_deployment_detail(context.state, context.state.deployments[key], context.now_s),
     listing=Listing("deployments", DeploymentItem),
     type=DeploymentDetail,
     env_need=VIEW_ENV,
@@ -154,7 +154,7 @@ DEPLOYMENT = ResourceType(
 async def create(call: Call) -> Response:
     """Create a deployment of an app without starting it. Omitted fields keep the app's current values."""
     body = await call.decode_body(DeploymentBody)
-    refuse_problems(body.problems())
+    raise_for_problems(body.problems())
     name = call.resolve_key("apps", body.app_name)
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
@@ -166,9 +166,9 @@ async def create(call: Call) -> Response:
     images = [*own, *images_without_digest(body.strategy or default)] if resolves else []
     pins = await image_pins.resolve(call, images, DEFAULT if before is None else before.namespace, before)
     if before is not None and before.image in own and before.image in pins.resolved:
-        requested = replace(as_written(call.state, before), image_digest="", resolve_image=True)
+        requested = replace(to_user_facing_spec(call.state, before), image_digest="", resolve_image=True)
         requested = replace(requested, env=requested.env | (body.environment or {}))
-        pins = image_pins.share_digests(
+        pins = image_pins.add_spec_digests(
             pins, await keep_digests_if_identical(call, requested, pins.pin_spec(requested), before)
         )
     change = Change(
@@ -178,7 +178,7 @@ async def create(call: Call) -> Response:
         labels=body.labels,
     )
     if before is not None and body.image is None and not isinstance(body.strategy, ABTesting):
-        pins = image_pins.share_digests(pins, before)
+        pins = image_pins.add_spec_digests(pins, before)
     strategy = pins.pin_strategy(body.strategy, default)
     recorded = await record_deployment(call, CreateDeployment(app=name, change=change, strategy=strategy))
     warnings = list_update_warnings(call, recorded, pins)
@@ -188,7 +188,7 @@ async def create(call: Call) -> Response:
 
 async def get_status(call: Call) -> Response:
     """Get the progress of a deployment."""
-    return Response(deployment_progress(call.state, _deployment(call), call.now_s))
+    return Response(make_deployment_progress(call.state, _require_deployment(call), call.now_s))
 
 
 async def _propose_and_respond(call: Call, command: AnyCommand, message: str) -> Response:
@@ -203,7 +203,9 @@ async def execute(call: Call) -> Response:
 
 async def rollback(call: Call) -> Response:
     """Roll back a deployment."""
-    return await _propose_and_respond(call, RollbackDeployment(_deployment(call).id), "Deployment rollback started")
+    return await _propose_and_respond(
+        call, RollbackDeployment(_require_deployment(call).id), "Deployment rollback started"
+    )
 
 
 async def dismiss(call: Call) -> Response:
@@ -211,7 +213,7 @@ async def dismiss(call: Call) -> Response:
 
     This resolves the alert `rollout-failed`. The app is unchanged.
     """
-    return await _propose_and_respond(call, DismissDeployment(_deployment(call).id), "Deployment dismissed")
+    return await _propose_and_respond(call, DismissDeployment(_require_deployment(call).id), "Deployment dismissed")
 
 
 async def promote(call: Call) -> Response:
@@ -235,26 +237,27 @@ async def update_app(call: Call) -> Response:
     before = None if app is None else app.spec
     body = await call.decode_body(AppSpec)
     await call.refuse(body.problems())
-    spec = await call.place_replacement(body, "app_name", before)
+    spec = await call.resolve_replacement_key(body, "app_name", before)
     done = await update(call, name, spec, before, pulls=bool(call.query.boolean("pull")))
     return Response(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
 
 
 async def history(call: Call) -> Response:
     """List the revisions of an app, newest first."""
-    context, app = call.read_context, _app(call)
+    context, app = call.read_context, _require_app(call)
     return await call.paginate(
-        app.history[::-1], lambda entry: APP.hide_values(context, app.name, revision_item(context.state, app, entry))
+        app.history[::-1],
+        lambda entry: APP.hide_values(context, app.name, make_revision_item(context.state, app, entry)),
     )
 
 
 async def revert(call: Call) -> Response:
     """Roll back an app to a revision in its history, by default the previous one."""
-    app = _app(call)
+    app = _require_app(call)
     call.depend_on("apps", app.name)
     body = await call.decode_body(RevertBody) if await call.has_body() else RevertBody()
     if body.strategy is not None:
-        refuse_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())
+        raise_for_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())
     if isinstance(body.strategy, ABTesting):
         raise InvalidRequest(f"strategy: expected another than ab-testing: {AB_TEST_IN_SPEC_MESSAGE}")
     number = body.to if body.to is not None else app.history[-1].number - 1
@@ -266,14 +269,14 @@ async def revert(call: Call) -> Response:
         raise NotFound(f"app {app.name!r} has no revision {number}; there are: {known}")
     stored = call.state.specs[app.name, entry.revision]
     # This also restores the secret and config versions of that revision.
-    spec = as_written(call.state, replace(stored, replicas=app.spec.replicas), pins=True)
+    spec = to_user_facing_spec(call.state, replace(stored, replicas=app.spec.replicas), pins=True)
     if body.strategy is not None:
         # The strategy's hooks may run other images, with the settings of either revision.
         authorise_data_access(call, app.spec)
         authorise_data_access(call, stored)
     strategy = body.strategy or _choose_rollback_strategy(app, entry)
     images = images_without_digest(strategy) if app.spec.resolve_image else []
-    pins = image_pins.share_digests(await image_pins.resolve(call, images, spec.namespace), spec)
+    pins = image_pins.add_spec_digests(await image_pins.resolve(call, images, spec.namespace), spec)
     command = CreateDeployment(
         app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy(strategy), execute=True
     )
@@ -287,14 +290,14 @@ def _choose_rollback_strategy(app: App, entry: Revision) -> Strategy:
     own = app.spec.update_strategy or RollingUpdate()
     if app.standby is None or app.standby.revision != entry.revision or isinstance(own, BlueGreen):
         return own
-    return BlueGreen(**same_fields(BaseStrategy, own))
+    return BlueGreen(**extract_struct_fields(BaseStrategy, own))
 
 
 _APP = Subject("apps", "app_name")
 _DEPLOYMENT = Subject("deployments", "id")
 
 
-def _action(name: str, handler: Any, body: Any = None) -> Route[Call]:
+def _make_action_route(name: str, handler: Any, body: Any = None) -> Route[Call]:
     return Route(
         method="POST",
         path=f"/deployments/{{id}}/{name}",
@@ -335,10 +338,10 @@ ROUTES = (
         owner=_DEPLOYMENT,
         answer=DeploymentProgress,
     ),
-    _action("execute", execute),
-    _action("rollback", rollback),
-    _action("dismiss", dismiss),
-    _action("promote", promote, PromoteBody),
+    _make_action_route("execute", execute),
+    _make_action_route("rollback", rollback),
+    _make_action_route("dismiss", dismiss),
+    _make_action_route("promote", promote, PromoteBody),
     Route(
         method="PUT",
         path="/apps/{app_name}",

@@ -7,7 +7,7 @@ from typing import Any
 
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketRoute
-from api.http.responses import JSON, Raw, encode
+from api.http.responses import JSON, RawResponse, encode
 from api.openapi.document import build
 from api.openapi.page import render
 from api.resources.route import Route, RouteTable
@@ -29,13 +29,13 @@ def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
     def _page(table: RouteTable[Any], version: str) -> bytes:
         return render(_document(table, version)).encode()
 
-    async def get_openapi(call: Call) -> Raw:
+    async def get_openapi(call: Call) -> RawResponse:
         """Get the OpenAPI document."""
-        return Raw(_encoded(call.services.table, call.deps.settings.version), JSON)
+        return RawResponse(_encoded(call.services.table, call.deps.settings.version), JSON)
 
-    async def get_docs(call: Call) -> Raw:
+    async def get_docs(call: Call) -> RawResponse:
         """Get the API reference as an HTML page."""
-        return Raw(_page(call.services.table, call.deps.settings.version), "text/html; charset=utf-8")
+        return RawResponse(_page(call.services.table, call.deps.settings.version), "text/html; charset=utf-8")
 
     return (
         Route(

@@ -12,10 +12,17 @@ from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import NAMESPACE
 from api.http.responses import Response
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.views.domain import DomainDetail, DomainItem, DomainRoutes, domain_detail, domain_item, list_domain_names
+from api.views.domain import (
+    DomainDetail,
+    DomainItem,
+    DomainRoutes,
+    list_domain_names,
+    make_domain_detail,
+    make_domain_item,
+)
 from consensus.authorization.access import Access
 from consensus.commands import SetDomainPage
 from consensus.model.domain_page import MAX_PAGE_BYTES
@@ -23,12 +30,12 @@ from consensus.model.http_route import ascii_domain
 from consensus.queries.network.domains import get_api_domain
 
 
-def _item(context: ReadContext, key: str) -> DomainItem:
-    return domain_item(context.state, key, context.domains[key], context.now_s)
+def _make_domain_item(context: ReadContext, key: str) -> DomainItem:
+    return make_domain_item(context.state, key, context.domains[key], context.now_s)
 
 
-def _detail(context: ReadContext, key: str) -> DomainDetail:
-    return domain_detail(context.state, key, context.domains[key], context.now_s)
+def _make_domain_detail(context: ReadContext, key: str) -> DomainDetail:
+    return make_domain_detail(context.state, key, context.domains[key], context.now_s)
 
 
 DOMAIN = ResourceType(
@@ -38,8 +45,8 @@ DOMAIN = ResourceType(
     access=Access.SELF,
     has=lambda state, key: key in state.apps_by_domain or key == get_api_domain(state),
     order=lambda state: sorted(filter(None, {*state.apps_by_domain, get_api_domain(state)})),
-    item=_item,
-    detail=_detail,
+    item=_make_domain_item,
+    detail=_make_domain_detail,
     visible=lambda context, key: key in context.domains,
     listing=Listing("domains", DomainItem),
     type=DomainDetail,
@@ -58,12 +65,14 @@ async def list_domains(call: Call) -> Response:
         return [each for each in context.domains[domain] if namespace in (None, each[0].spec.namespace)]
 
     def item(domain: str) -> DomainItem:
-        return domain_item(state, domain, find_routes(domain), context.now_s)
+        return make_domain_item(state, domain, find_routes(domain), context.now_s)
 
-    return await call.paginate(list_domain_names(state, call.identity.reach(get_read_need("apps")), namespace), item)
+    return await call.paginate(
+        list_domain_names(state, call.identity.reach(get_read_permission("apps")), namespace), item
+    )
 
 
-def _explain_missing(domain: str) -> NotFound:
+def _make_domain_not_found(domain: str) -> NotFound:
     return NotFound(f"there is no domain {domain!r}: no app that you may see has a route for it")
 
 
@@ -71,8 +80,8 @@ async def get_domain(call: Call) -> Response:
     """Get a domain with its routes, its certificate, and the nodes that serve it."""
     context, domain = call.read_context, ascii_domain(call.path["domain"])
     if domain not in context.domains:
-        raise _explain_missing(domain)
-    return Response(_detail(context, domain))
+        raise _make_domain_not_found(domain)
+    return Response(_make_domain_detail(context, domain))
 
 
 class PageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -96,14 +105,14 @@ async def update_domain(call: Call) -> Response:
     routed = call.read_context.domains.get(domain, ())
     apps = {app.name: app for app, _ in routed}
     if not apps:
-        raise _explain_missing(domain)
+        raise _make_domain_not_found(domain)
     for app in apps.values():
         call.require(app.spec.namespace)
     if (size := len((body.page or "").encode())) > MAX_PAGE_BYTES:
         raise InvalidRequest(f"page: expected at most {MAX_PAGE_BYTES} bytes, got {size}: link to large images")
     await call.propose(SetDomainPage(domain, tuple(apps), body.page, body.maintenance))
     context = call.read_context
-    return Response(domain_detail(context.state, domain, context.domains.get(domain, routed), context.now_s))
+    return Response(make_domain_detail(context.state, domain, context.domains.get(domain, routed), context.now_s))
 
 
 ROUTES = (

@@ -10,9 +10,9 @@ from api.routes.volume_data import choose_data_node
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import short
-from consensus.queries.backups.dumps import map_apps
+from consensus.queries.backups.dumps import map_apps_mounting_volume
 from consensus.queries.backups.recovery import format_archive_restore
-from runtime.volumes.backups.names import BackupName, list_restore_candidates, owner_mark, parse_name
+from runtime.volumes.backups.names import BackupName, compute_schedule_hash, list_restore_candidates, parse_name
 from runtime.volumes.gateway import LIST_STORED_BACKUPS
 from runtime.volumes.results import VolumeError
 
@@ -36,7 +36,7 @@ async def warn_about_earlier_backups(
             failure = str(error)
     if stored is None:
         return f"the target of schedule {short(spec.name)} was not checked for earlier backups: {failure}"
-    own = "" if state.cluster is None else owner_mark(state.cluster.id, schedule)
+    own = "" if state.cluster is None else compute_schedule_hash(state.cluster.id, schedule)
     names = {
         each.name: name
         for each in stored
@@ -48,7 +48,9 @@ async def warn_about_earlier_backups(
     if not others:
         return ""
     last = names[(list_restore_candidates(others, "" if spec.dump is None else spec.dump.kind) or others[:1])[-1].name]
-    database = next((name for name, app in map_apps(state, volume.name).items() if app.spec.database), None)
+    database = next(
+        (name for name, app in map_apps_mounting_volume(state, volume.name).items() if app.spec.database), None
+    )
     archive = ""
     if database is not None and spec.dump is None:
         archive = (

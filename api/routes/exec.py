@@ -7,7 +7,7 @@ import secrets
 import msgspec
 import trio
 
-from api.admission.host_access.privileged_containers import Author, authorise_entry
+from api.admission.host_access.privileged_containers import RequestAuthor, authorise_container_access
 from api.containers import exec_socket
 from api.containers.replica_containers import CONTAINER, choose_container
 from api.dispatch.sockets import SocketCall, SocketRoute
@@ -16,7 +16,7 @@ from api.http.parameter import Kind, Parameter
 from api.resources.subject import Subject
 from consensus.authorization.access import Access
 from consensus.model.task import Task
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from runtime.container_access import ExecStream, GatewayError
 from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARKER_VARIABLE, SCRIPT
 
@@ -26,14 +26,14 @@ _EXEC_SETTINGS_LEVEL = 3
 
 async def exec_in_container(call: SocketCall) -> None:
     """Run a command in a container. Each binary message starts with its channel: 0 stdin, 1 stdout, 2 stderr."""
-    query, deps, task = call.query, call.services.deps, _find(call)
+    query, deps, task = call.query, call.services.deps, _require_accessible_task(call)
     command, tty = exec_socket.parse_command(query.text("command")), query.boolean("tty")
     container = choose_container(deps.replica.state.resolve_spec(task), query.text("container"))
     columns = query.integer("columns", least=1, most=exec_socket.MAX_SIZE)
     rows = query.integer("rows", least=1, most=exec_socket.MAX_SIZE)
-    user, workdir, env = query.text("user") or "", query.text("workdir") or "", _env(query.text("env"))
+    user, workdir, env = query.text("user") or "", query.text("workdir") or "", _parse_env_parameter(query.text("env"))
     if (user or workdir or env) and deps.replica.state.feature_level < _EXEC_SETTINGS_LEVEL:
-        raise translate_refusal(refuse_level(deps.replica.state.feature_level, _EXEC_SETTINGS_LEVEL))
+        raise translate_refusal(refuse_feature_level(deps.replica.state.feature_level, _EXEC_SETTINGS_LEVEL))
     _record_in_audit_log(call, task, "exec", " ".join(command))
     mark = secrets.token_hex(8) if deps.replica.state.feature_level >= _EXEC_SETTINGS_LEVEL else ""
     env = {**env, MARKER_VARIABLE: mark} if mark else env
@@ -43,7 +43,7 @@ async def exec_in_container(call: SocketCall) -> None:
         if tty and columns is not None and rows is not None:
             await stream.resize(columns=columns, rows=rows)
         try:
-            await _relay(call, stream)
+            await _relay_socket_to_stream(call, stream)
         finally:
             # If the connection ends for any other reason, the command keeps running, as with docker exec.
             if mark and call.identity.is_revoked(deps.replica.state):
@@ -68,7 +68,7 @@ async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: s
         _record_in_audit_log(call, task, "exec", f"the command of a user without access may still run: {problem}")
 
 
-def _env(text: str | None) -> dict[str, str]:
+def _parse_env_parameter(text: str | None) -> dict[str, str]:
     """Parse the `env` parameter, a JSON object of strings. Raises InvalidRequest."""
     try:
         return {} if text is None else msgspec.json.decode(text, type=dict[str, str])
@@ -81,23 +81,25 @@ async def forward_port(call: SocketCall) -> None:
 
     Each binary message starts with its channel. Channel 0 carries data to the port, and channel 1 carries data from it.
     """
-    deps, task = call.services.deps, _find(call)
+    deps, task = call.services.deps, _require_accessible_task(call)
     port = call.query.integer("port", least=1, most=65535)
     if port is None:
         raise InvalidRequest("parameter 'port': expected a port of the container, got none")
     _record_in_audit_log(call, task, "port-forward", f"port {port}")
     async with deps.containers.connect(task, port) as stream:
         await call.socket.accept()
-        await _relay(call, stream)
+        await _relay_socket_to_stream(call, stream)
 
 
-def _find(call: SocketCall) -> Task:
+def _require_accessible_task(call: SocketCall) -> Task:
     """Return the container that the path names, if the client may exec into it. Raises NotFound, PermissionDenied."""
     container_id = call.path["container_id"]
     task = call.services.deps.replica.state.tasks.get(container_id)
     if task is None:
         raise NotFound(f"there is no container {container_id!r}")
-    authorise_entry(call.services.deps.replica.state, Author(call.identity, call.reach), task, f"container {task.id}")
+    authorise_container_access(
+        call.services.deps.replica.state, RequestAuthor(call.identity, call.reach), task, f"container {task.id}"
+    )
     return task
 
 
@@ -113,7 +115,7 @@ def _record_in_audit_log(call: SocketCall, task: Task, action: str, message: str
     )
 
 
-async def _relay(call: SocketCall, stream: ExecStream) -> None:
+async def _relay_socket_to_stream(call: SocketCall, stream: ExecStream) -> None:
     await exec_socket.run(
         call.socket,
         stream,

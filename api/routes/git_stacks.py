@@ -11,10 +11,10 @@ import msgspec
 from msgspec import Meta, Struct
 
 from api.dispatch.batch import Operation, run_atomically
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.route import Route
 from api.routes.new_stacks import choose_branch
 from api.routes.stacks import parse_stack_name, plan_git_disconnect
@@ -28,14 +28,14 @@ from consensus.log.features import GIT_STACKS
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
-from consensus.outcomes import RunStarted, refuse_level
-from consensus.queries.namespaces import map_namespaces
+from consensus.outcomes import RunStarted, refuse_feature_level
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.git_stacks import find_stack_pipeline, map_rotated_secrets
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.store.names import find_key
 from consensus.store.state import State
 
-_DEPLOY = RequiredPermission(Access.OPERATE, "apps:create")
+_DEPLOY_PERMISSION = RequiredPermission(Access.OPERATE, "apps:create")
 
 
 class StackRollbackBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -74,9 +74,9 @@ async def follow_repository(call: Call) -> Response:
     """
     body = await call.decode_body(StackSourceBody, answer=PipelineDetail)
     name = parse_stack_name(call.path["stack_name"])
-    call.identity.authorise_in(_DEPLOY, name)
-    _require_level(call.state)
-    refuse_problems(body.problems())
+    call.identity.authorise_in(_DEPLOY_PERMISSION, name)
+    _require_git_feature_level(call.state)
+    raise_for_problems(body.problems())
     path, spec = f"/cicd/pipelines/{name}", {**msgspec.to_builtins(body), "name": name, "namespace": name}
     spec["stack_config"] = msgspec.to_builtins(body.stack_config)
     if "branch" not in msgspec.json.decode(await call.read_raw_body(), type=dict[str, msgspec.Raw]):
@@ -86,7 +86,7 @@ async def follow_repository(call: Call) -> Response:
         spec["branch"] = await choose_branch(call, name, body) or kept.branch
     if find_stack_pipeline(call.state, name) is not None:
         save = Operation("PUT", f"{path}?namespace={name}", spec)
-    elif find_key(map_namespaces(call.state, "pipelines"), name, name) is None:
+    elif find_key(make_namespace_lookup(call.state, "pipelines"), name, name) is None:
         call.depend_on_name("pipelines", name, name)
         save = Operation("POST", "/cicd/pipelines", spec)
     else:
@@ -115,9 +115,9 @@ async def roll_back_stack(call: Call) -> Response:
     """
     body = await call.decode_body(StackRollbackBody) if await call.has_body() else StackRollbackBody()
     pipeline = _require_pipeline(call)
-    call.identity.authorise_in(_DEPLOY, pipeline.namespace)
+    call.identity.authorise_in(_DEPLOY_PERMISSION, pipeline.namespace)
     advice = "" if body.commit else _advise_settings_rollback(call.state, pipeline.namespace)
-    commit = _choose_commit(call.state, pipeline, body.commit, advice)
+    commit = _choose_rollback_commit(call.state, pipeline, body.commit, advice)
     warnings = await _warn_about_variables(call, pipeline, commit, body.deploy, has_advice=bool(advice))
     warnings += [f"this rollback changes only the code; {advice}"] * bool(advice)
     outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
@@ -177,7 +177,7 @@ async def _warn_about_variables(
     return warnings
 
 
-def _choose_commit(state: State, pipeline: Pipeline, wanted: str, advice: str) -> Commit:
+def _choose_rollback_commit(state: State, pipeline: Pipeline, wanted: str, advice: str) -> Commit:
     """Return the commit to roll back to. Raises InvalidRequest and Conflict.
 
     Only previously deployed commits are eligible. The run has the pipeline owner's permissions, and the repository also
@@ -204,9 +204,9 @@ def _choose_commit(state: State, pipeline: Pipeline, wanted: str, advice: str) -
     return next(iter(found.values()))
 
 
-def _require_level(state: State) -> None:
+def _require_git_feature_level(state: State) -> None:
     if state.feature_level < GIT_STACKS:
-        raise translate_refusal(refuse_level(state.feature_level, GIT_STACKS))
+        raise translate_refusal(refuse_feature_level(state.feature_level, GIT_STACKS))
 
 
 def _require_pipeline(call: Call) -> Pipeline:
@@ -216,7 +216,7 @@ def _require_pipeline(call: Call) -> Pipeline:
     """
     name = call.path["stack_name"]
     pipeline = find_stack_pipeline(call.state, name)
-    if pipeline is None or not call.identity.reach(get_read_need("apps")).holds(name):
+    if pipeline is None or not call.identity.reach(get_read_permission("apps")).holds(name):
         raise NotFound(f"there is no stack {name!r} that follows a repository")
     return pipeline
 

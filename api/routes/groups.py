@@ -51,7 +51,7 @@ class GroupItem(Struct, frozen=True, kw_only=True):
     created_at: str
 
 
-def group_item(group: Group) -> GroupItem:
+def make_group_item(group: Group) -> GroupItem:
     return GroupItem(
         name=group.name, roles=group.roles, members=group.members, created_at=format_utc(group.created_at_s)
     )
@@ -62,7 +62,7 @@ GROUP = ResourceType(
     plural="groups",
     permission="groups:read",
     table="groups",
-    item=lambda context, key: group_item(context.state.groups[key]),
+    item=lambda context, key: make_group_item(context.state.groups[key]),
     listing=Listing("groups", GroupItem),
     access=Access.ADMIN,
 )
@@ -74,7 +74,7 @@ async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
     The state machine cannot add the field, because its responses are stored and must be identical in all versions.
     """
     group = command.group
-    delegation.authorise_grant(call, grants.of_roles(call.state, group.roles), what=f"group {group.name}")
+    delegation.authorise_grant(call, grants.compute_roles_grant(call.state, group.roles), what=f"group {group.name}")
     try:
         await call.propose(command)
     except InvalidRequest as error:
@@ -87,7 +87,7 @@ async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
 def _require_group_permissions(call: Call, name: str) -> None:
     """Raise PermissionDenied if the group exists and has a permission that the client lacks."""
     if (group := call.state.groups.get(name)) is not None:
-        delegation.require_permissions(call, grants.of_roles(call.state, group.roles), what=f"group {name}")
+        delegation.require_permissions(call, grants.compute_roles_grant(call.state, group.roles), what=f"group {name}")
 
 
 async def create_group(call: Call) -> Response:

@@ -19,10 +19,10 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.containers import find as find_container
-from api.routes.nodes import get_path_node as find_node
-from api.views.container import UNKNOWN, is_state_unknown, time_or_none
+from api.routes.nodes import require_node as find_node
+from api.views.container import UNKNOWN, format_optional_time, is_state_unknown
 from api.views.health_counts import HealthCounts
-from consensus.apply.node import health_word
+from consensus.apply.node import get_health_label
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.encoding.timestamp import format_utc
@@ -143,13 +143,13 @@ class NodeHealthAnswer(Struct, frozen=True, kw_only=True):
     health_history: list[NodeHistoryEntry]
 
 
-HEALTH_COUNT_NEED = RequiredPermission(Access.VIEW, "containers:read")
+HEALTH_COUNT_PERMISSION = RequiredPermission(Access.VIEW, "containers:read")
 """The permission that a client needs for a container to be included in its health counts."""
 _DEGRADING_ALERT_KINDS = (AlertKind.POOL_FAILED, AlertKind.LINK_BROKEN, AlertKind.DISK_SLOW)
 """Alert kinds that mark the cluster as degraded even if they are not critical, since they are infrastructure faults."""
 
 
-def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> Component:
+def _make_component_health(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> Component:
     if not unhealthy:
         word = "healthy"
     elif healthy or unchecked:
@@ -159,28 +159,30 @@ def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> 
     return Component(word, total, healthy, unhealthy, unchecked)
 
 
-def _count_components(state: State, reach: NamespaceScope, known: HealthCounts) -> Components:
+def _count_component_health(state: State, reach: NamespaceScope, known: HealthCounts) -> Components:
     ready, counts = known.count(state, reach)
     return Components(
-        nodes=_component(len(state.nodes), ready, len(state.nodes) - ready),
-        containers=_component(counts["containers"], counts["healthy"], counts["unhealthy"], counts["unchecked"]),
-        services=_component(counts["services"], counts["answered"], counts["silent"]),
+        nodes=_make_component_health(len(state.nodes), ready, len(state.nodes) - ready),
+        containers=_make_component_health(
+            counts["containers"], counts["healthy"], counts["unhealthy"], counts["unchecked"]
+        ),
+        services=_make_component_health(counts["services"], counts["answered"], counts["silent"]),
     )
 
 
 def _count_alerts(state: State, reach: NamespaceScope, severity: Severity) -> int:
-    keys = state.get_members(lookups.ALERTS_BY_SEVERITY, severity)
+    keys = state.get_indexed_keys(lookups.ALERTS_BY_SEVERITY, severity)
     if reach.everywhere or reach.nowhere:
         return len(keys) if reach.everywhere else 0
     return sum(reach.holds(find_namespace(state, "alerts", key)) for key in keys)
 
 
-def _without_leader(known: Components, state: State, cluster: ClusterView) -> Components:
+def _make_leaderless_health(known: Components, state: State, cluster: ClusterView) -> Components:
     """Return the component health that a node without a leader, whose state may be stale, can still observe."""
     alive = {node_id for node_id, member in cluster.members().items() if member.state == "alive"} | {cluster.node_id}
     nodes = {cluster.node_id, *state.nodes}
     return Components(
-        nodes=_component(len(nodes), len(nodes & alive), len(nodes - alive)),
+        nodes=_make_component_health(len(nodes), len(nodes & alive), len(nodes - alive)),
         containers=replace(known.containers, status="unknown"),
         services=replace(known.services, status="unknown"),
     )
@@ -189,9 +191,9 @@ def _without_leader(known: Components, state: State, cluster: ClusterView) -> Co
 def describe_health(state: State, cluster: ClusterView, reach: NamespaceScope, known: HealthCounts) -> HealthAnswer:
     """Compute the cluster's health. Only the containers, services and alerts in the scope `reach` are counted."""
     state = cluster.add_observations(state)
-    components, stale = _count_components(state, reach, known), cluster.leader_id is None
+    components, stale = _count_component_health(state, reach, known), cluster.leader_id is None
     if stale:
-        components = _without_leader(components, state, cluster)
+        components = _make_leaderless_health(components, state, cluster)
     words = {components.nodes.status, components.containers.status, components.services.status}
     severities = (Severity.CRITICAL, Severity.WARNING, Severity.INFO)
     # Use this node's own view of its components, which is current even while there is no leader to report to.
@@ -200,7 +202,7 @@ def describe_health(state: State, cluster: ClusterView, reach: NamespaceScope, k
     ]
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
     # The overall status is that of the whole cluster, regardless of what the client may see.
-    is_alarmed = state.get_members(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
+    is_alarmed = state.get_indexed_keys(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
     is_whole = words == {"healthy"} and not (
         failing or is_alarmed or any(map(state.list_alerts, _DEGRADING_ALERT_KINDS))
     )
@@ -221,7 +223,7 @@ async def get_health(call: Call) -> Response:
     For a user who is limited to some namespaces, only the containers, services and alerts there are counted. If the
     cluster has tenants, none are counted for an unauthenticated request.
     """
-    reach = await _find_counted_scope(call)
+    reach = await _find_countable_namespaces(call)
     return Response(describe_health(call.state, call.deps.cluster, reach, call.services.health))
 
 
@@ -241,7 +243,7 @@ async def get_readiness(call: Call) -> Response:
     return Response(ReadinessAnswer(cluster.node_id, cluster.leader_id))
 
 
-async def _find_counted_scope(call: Call) -> NamespaceScope:
+async def _find_countable_namespaces(call: Call) -> NamespaceScope:
     public, authorization = NOWHERE if call.state.tenants else EVERYWHERE, call.headers.get("authorization")
     try:
         if call.state.tenants:
@@ -253,7 +255,7 @@ async def _find_counted_scope(call: Call) -> NamespaceScope:
             return public
     except ApiError:
         return public
-    reach = identity.reach(HEALTH_COUNT_NEED)
+    reach = identity.reach(HEALTH_COUNT_PERMISSION)
     return public if reach.nowhere else reach
 
 
@@ -271,7 +273,7 @@ async def get_container_health(call: Call) -> Response:
         ContainerHealthAnswer(
             id=task.id,
             status=UNKNOWN if is_state_unknown(call.state, task) else health.value,
-            last_check=time_or_none(report.last_check_s),
+            last_check=format_optional_time(report.last_check_s),
             consecutive_failures=report.consecutive_failures,
             restart_count=task.status.restart_count,
             health_history=[
@@ -294,8 +296,8 @@ async def get_node_health(call: Call) -> Response:
     return Response(
         NodeHealthAnswer(
             id=node.id,
-            status=health_word(node),
-            last_seen=time_or_none(last_seen_s if last_seen_s is not None else node.status_since_s),
+            status=get_health_label(node),
+            last_seen=format_optional_time(last_seen_s if last_seen_s is not None else node.status_since_s),
             cpu_usage=vitals.cpu_percent if vitals else None,
             memory_usage=vitals.memory_percent if vitals else None,
             disk_usage=vitals.disk_percent if vitals else None,

@@ -22,8 +22,8 @@ from api.formats.helm.hooks import Hook, is_hook, list_hooks
 from api.formats.helm.releases import (
     VIEW_VALUES_PERMISSION,
     Revision,
-    find_deployed_number,
-    find_earlier_number,
+    find_deployed_revision,
+    find_previous_good_revision,
     find_release_secret,
     get_release_name,
     is_in_progress,
@@ -38,7 +38,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
@@ -50,10 +50,10 @@ from consensus.model.quantity import Duration, duration_s
 from consensus.model.secret import Secret
 from consensus.model.urls import without_credentials
 from consensus.model.versions import HELM_KIND, version_id
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _RESPONSE_WAIT_S = 25.0
 """How long a request waits for hooks before it responds. Proxies often cut connections after 30 or 60 s."""
@@ -211,7 +211,7 @@ class HelmReleaseAnswer(Struct, frozen=True, kw_only=True):
 # -- reading
 
 
-def _make_item(state: State, secret: Secret) -> HelmReleaseItem:
+def _make_release_item(state: State, secret: Secret) -> HelmReleaseItem:
     return HelmReleaseItem(
         name=get_release_name(secret),
         namespace=secret.namespace,
@@ -223,8 +223,8 @@ def _make_item(state: State, secret: Secret) -> HelmReleaseItem:
     )
 
 
-def _is_visible(context: ReadContext, key: str) -> bool:
-    return context.identity.reach(get_read_need("apps")).holds(context.state.secrets[key].namespace)
+def _may_see_release(context: ReadContext, key: str) -> bool:
+    return context.identity.reach(get_read_permission("apps")).holds(context.state.secrets[key].namespace)
 
 
 HELM_RELEASE = ResourceType(
@@ -234,8 +234,8 @@ HELM_RELEASE = ResourceType(
     access=Access.SELF,
     has=lambda state, key: key in state.secrets and state.secrets[key].labels.get(HELM_KIND) == "release",
     order=lambda state: [secret.name for secret in list_release_secrets(state)],
-    item=lambda context, key: _make_item(context.state, context.state.secrets[key]),
-    visible=_is_visible,
+    item=lambda context, key: _make_release_item(context.state, context.state.secrets[key]),
+    visible=_may_see_release,
     listing=Listing("releases", HelmReleaseItem),
 )
 
@@ -246,7 +246,7 @@ def _require_release(call: Call) -> Secret:
     Raises NotFound, and PermissionDenied if the client may not see the release's values.
     """
     namespace, name = call.query.text(NAMESPACE.name) or DEFAULT, call.path["release_name"]
-    secret, visible = find_release_secret(call.state, namespace, name), call.identity.reach(get_read_need("apps"))
+    secret, visible = find_release_secret(call.state, namespace, name), call.identity.reach(get_read_permission("apps"))
     if secret is None or not (visible | call.identity.reach(VIEW_VALUES_PERMISSION)).holds(namespace):
         raise NotFound(f"there is no release {name!r} in namespace {namespace!r}")
     call.identity.authorise_in(VIEW_VALUES_PERMISSION, namespace)
@@ -272,26 +272,26 @@ async def get_release(call: Call) -> Response:
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
-        values=masking.hide_everywhere(
-            secret_redaction.hide_in_values(revision.values, secrets), variables, whole=True
+        values=masking.mask_secrets_in_document(
+            secret_redaction.redact_chart_values(revision.values, secrets), variables, whole=True
         ),
-        notes=_hide_in_notes(call, namespace, revision),
+        notes=_mask_secrets_in_notes(call, namespace, revision),
         objects=[
-            masking.hide_everywhere(secret_redaction.hide_in_object(each, secrets), variables)
+            masking.mask_secrets_in_document(secret_redaction.redact_secret_object(each, secrets), variables)
             for each in revision.objects
         ],
         revisions=secret.versions,
         description=revision.description or revision.reason,
         message=progress.message if is_over else "",
         hooks=[_describe_hook(state, namespace, each) for each in list_hooks(revision.objects)],
-        apps=list(_list_apps(state, secret)),
+        apps=list(_list_app_changes(state, secret)),
     )
     return Response(answer)
 
 
 def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
     runs = (
-        state.list_runs(find_or_make_key(map_namespaces(state, "jobs"), namespace, hook.name.lower()))
+        state.list_runs(find_or_make_key(make_namespace_lookup(state, "jobs"), namespace, hook.name.lower()))
         if hook.runs
         else []
     )
@@ -309,9 +309,9 @@ def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
     )
 
 
-def _list_apps(state: State, secret: Secret) -> Iterator[DeployedObject]:
+def _list_app_changes(state: State, secret: Secret) -> Iterator[DeployedObject]:
     since_s = state.secret_versions[version_id(secret.name, secret.version)].created_at_s
-    for app in list_labelled(state, "apps", secret.namespace, OWNER, get_release_name(secret)):
+    for app in list_rows_by_label(state, "apps", secret.namespace, OWNER, get_release_name(secret)):
         deployment = state.deployments.get(app.rollout or app.failed_rollout)
         # Ignore a deployment that failed under an earlier revision.
         if deployment is not None and deployment.created_at_s < since_s:
@@ -337,10 +337,13 @@ async def install(call: Call) -> Response:
     if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
         raise Conflict(f"release {body.name!r} already exists; PUT {path} upgrades it")
-    known, values = find_leftover_secrets(call, namespace, body.name), secret_redaction.restore_hidden(body.values, {})
+    known, values = (
+        find_leftover_secrets(call, namespace, body.name),
+        secret_redaction.restore_redacted_values(body.values, {}),
+    )
     made = await render_chart(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
     revision = _make_revision(call, body, values, made, "install", 1)
-    change = ReleaseChange(call, None, namespace, body.name, revision, "install", _make_options(body))
+    change = ReleaseChange(call, None, namespace, body.name, revision, "install", _make_change_options(body))
     return await _change_release(call, change, body, "Chart installed successfully", status=201)
 
 
@@ -348,28 +351,30 @@ async def upgrade(call: Call) -> Response:
     """Upgrade a release to another chart version or to new values."""
     body = await call.decode_body(HelmUpgradeBody)
     secret = _require_release(call)
-    present = load_revision(call, secret, find_deployed_number(secret))
+    present = load_revision(call, secret, find_deployed_revision(secret))
     keeps = body.reuse_values or not (body.values or body.reset_values)
-    given = secret_redaction.restore_hidden(body.values, present.values)
+    given = secret_redaction.restore_redacted_values(body.values, present.values)
     values = overlay_values(present.values, given) if keeps else given
     name, namespace, number = get_release_name(secret), secret.namespace, secret.version + 1
     # A chart can look up the Secrets and ConfigMaps of hooks, which have not passed admission if those hooks never ran.
     if values != body.values or any(
         is_hook(each) and each["kind"] in ("Secret", "ConfigMap") for each in present.objects
     ):
-        limit_to_author_permissions(call, secret, namespace, find_deployed_number(secret))
+        limit_to_author_permissions(call, secret, namespace, find_deployed_revision(secret))
     made = await render_chart(
         call, body, name=name, namespace=namespace, values=values, revision=number, known=present.objects
     )
-    body = replace(body, decrypted=list(dict.fromkeys([*body.decrypted, *_list_reused(present, values)])))
+    body = replace(
+        body, decrypted=list(dict.fromkeys([*body.decrypted, *_list_reused_decrypted_values(present, values)]))
+    )
     revision = _make_revision(call, body, values, made, "upgrade", number)
-    change = ReleaseChange(call, secret, namespace, name, revision, "upgrade", _make_options(body))
+    change = ReleaseChange(call, secret, namespace, name, revision, "upgrade", _make_change_options(body))
     return await _change_release(call, change, body, "Release upgraded successfully")
 
 
-def _list_reused(present: Revision, values: dict[str, Any]) -> list[DecryptedValue]:
+def _list_reused_decrypted_values(present: Revision, values: dict[str, Any]) -> list[DecryptedValue]:
     """Return the decrypted values of `present` that the next revision keeps, so that they stay secret."""
-    reused = secret_redaction.select_contained(present.decrypted_texts, values)
+    reused = secret_redaction.select_secrets_occurring_in(present.decrypted_texts, values)
     return [each for each in present.decrypted if each.value in reused]
 
 
@@ -377,7 +382,7 @@ async def rollback(call: Call) -> Response:
     """Roll back a release to an earlier revision. This creates a new revision."""
     body = await call.decode_body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
     secret = _require_release(call)
-    number = body.revision or find_earlier_number(secret)
+    number = body.revision or find_previous_good_revision(secret)
     earlier = load_revision(call, secret, number)
     limit_to_author_permissions(call, secret, secret.namespace, number)
     revision = replace(
@@ -388,7 +393,7 @@ async def rollback(call: Call) -> Response:
         description="",
     )
     change = ReleaseChange(
-        call, secret, secret.namespace, get_release_name(secret), revision, "rollback", _make_options(body)
+        call, secret, secret.namespace, get_release_name(secret), revision, "rollback", _make_change_options(body)
     )
     return await _change_release(call, change, body, f"Release rolled back to revision {number}")
 
@@ -403,10 +408,10 @@ async def uninstall(call: Call) -> Response:
     revisions = {number: load_revision(call, secret, number) for number in secret.versions}
     options = ChangeOptions(
         hooks=not call.query.boolean("no_hooks"),
-        hook_timeout_s=_parse_seconds(call.query.text("timeout") or "5m"),
+        hook_timeout_s=_parse_timeout_s(call.query.text("timeout") or "5m"),
     )
-    name, present = get_release_name(secret), revisions[find_deployed_number(secret)]
-    limit_to_author_permissions(call, secret, secret.namespace, find_deployed_number(secret))
+    name, present = get_release_name(secret), revisions[find_deployed_revision(secret)]
+    limit_to_author_permissions(call, secret, secret.namespace, find_deployed_revision(secret))
     change = ReleaseChange(
         call, secret, secret.namespace, name, present, "delete", options, unwanted=list(revisions.values())
     )
@@ -419,7 +424,7 @@ async def test(call: Call) -> Response:
     """Run a release's tests, which are its chart's hooks for the event `test`."""
     body = await call.decode_body(HelmTestBody) if await call.has_body() else HelmTestBody()
     secret = _require_release(call)
-    name, revision = get_release_name(secret), load_revision(call, secret, find_deployed_number(secret))
+    name, revision = get_release_name(secret), load_revision(call, secret, find_deployed_revision(secret))
     tests = {hook.name: hook for hook in list_hooks(revision.objects, ["test"])}
     unknown = [each for each in body.names or () if each not in tests]
     if unknown or not tests:
@@ -430,8 +435,8 @@ async def test(call: Call) -> Response:
     chosen += [
         each for each in revision.objects if revision.decrypted and each["kind"] == "ConfigMap" and not is_hook(each)
     ]
-    options = ChangeOptions(hook_timeout_s=_parse_seconds(body.timeout))
-    limit_to_author_permissions(call, secret, secret.namespace, find_deployed_number(secret))
+    options = ChangeOptions(hook_timeout_s=_parse_timeout_s(body.timeout))
+    limit_to_author_permissions(call, secret, secret.namespace, find_deployed_revision(secret))
     change = ReleaseChange(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
     over = await _execute_change(call, change, detach=body.detach)
     return _make_response(call, change, "Tests succeeded" if over else "Tests are running")
@@ -455,7 +460,7 @@ def _make_revision(
     )
 
 
-def _parse_seconds(timeout: Duration) -> float:
+def _parse_timeout_s(timeout: Duration) -> float:
     """Parse a timeout into seconds. Raises InvalidRequest."""
     try:
         return duration_s(timeout)
@@ -463,8 +468,8 @@ def _parse_seconds(timeout: Duration) -> float:
         raise InvalidRequest(f"timeout: {error}") from None
 
 
-def _make_options(body: HelmChangeBody | HelmRollbackBody) -> ChangeOptions:
-    return ChangeOptions(hooks=body.hooks, hook_timeout_s=_parse_seconds(body.timeout), wait=body.wait)
+def _make_change_options(body: HelmChangeBody | HelmRollbackBody) -> ChangeOptions:
+    return ChangeOptions(hooks=body.hooks, hook_timeout_s=_parse_timeout_s(body.timeout), wait=body.wait)
 
 
 async def _change_release(
@@ -507,9 +512,11 @@ def _list_secret_values(call: Call, namespace: str, revision: Revision) -> set[s
     return {*revision.decrypted_texts, *(value for _, value in list_secret_variables(call, namespace))}
 
 
-def _hide_in_notes(call: Call, namespace: str, revision: Revision) -> str:
+def _mask_secrets_in_notes(call: Call, namespace: str, revision: Revision) -> str:
     variables = _list_secret_values(call, namespace, revision)
-    return masking.hide_in_text(revision.notes, secret_redaction.find_secret_values(revision.objects) | variables)
+    return masking.mask_secrets_in_text(
+        revision.notes, secret_redaction.find_secret_values(revision.objects) | variables
+    )
 
 
 def _make_response(call: Call, change: ReleaseChange, message: str, *, status: int = 200) -> Response:
@@ -522,7 +529,7 @@ def _make_response(call: Call, change: ReleaseChange, message: str, *, status: i
         revision=change.number,
         status="" if secret is None else read_status(call.state, secret),
         message=message,
-        notes=_hide_in_notes(call, change.namespace, revision),
+        notes=_mask_secrets_in_notes(call, change.namespace, revision),
         objects=change.objects,
         warnings=change.warnings,
     )

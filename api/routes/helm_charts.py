@@ -13,7 +13,7 @@ from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.helm import masking, secret_redaction
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts
-from api.formats.helm.releases import VIEW_VALUES_PERMISSION, find_deployed_number, find_release_secret, load_revision
+from api.formats.helm.releases import VIEW_VALUES_PERMISSION, find_deployed_revision, find_release_secret, load_revision
 from api.formats.helm.repositories import list_repository_names, load_repository
 from api.formats.helm.sources import ChartSource, fetch_archive, render_chart, translate_chart_errors
 from api.http.errors import ApiError
@@ -77,7 +77,7 @@ class HelmChartAnswer(Struct, frozen=True, kw_only=True):
     archive: bytes
 
 
-def _items(repository: ChartRepository, versions: Sequence[ChartVersion]) -> list[HelmChartItem]:
+def _make_chart_items(repository: ChartRepository, versions: Sequence[ChartVersion]) -> list[HelmChartItem]:
     return [
         HelmChartItem(
             name=f"{repository.name}/{each.name}",
@@ -114,7 +114,7 @@ async def search_charts(call: Call) -> Response:
             warnings.append(f"repository {name}: {error.message.removeprefix('chart: ')}")
             return
         # Use a thread, because a large repository has 20,000 versions.
-        found[repository.name] = await trio.to_thread.run_sync(_items, repository, versions)
+        found[repository.name] = await trio.to_thread.run_sync(_make_chart_items, repository, versions)
 
     async with trio.open_nursery() as nursery:
         for name in list_repository_names(call.state) if chosen is None else [chosen]:
@@ -141,37 +141,38 @@ async def template(call: Call) -> Response:
     decrypted: set[str] = set()
     if secret is not None:
         call.identity.authorise_in(VIEW_VALUES_PERMISSION, namespace)
-        deployed = load_revision(call, secret, find_deployed_number(secret))
+        deployed = load_revision(call, secret, find_deployed_revision(secret))
         number, known, present = secret.version + 1, deployed.objects, deployed.values
         decrypted = deployed.decrypted_texts
-    values = secret_redaction.restore_hidden(body.values, present)
+    values = secret_redaction.restore_redacted_values(body.values, present)
     made = await render_chart(
         call, body, name=body.name, namespace=namespace, values=values, revision=number, known=known
     )
     # A chart preserves the installed release's passwords by looking them up, so they must be redacted.
-    secrets = secret_redaction.find_generated(known, body.values)
+    secrets = secret_redaction.find_generated_secret_values(known, body.values)
     # The values that the client sent as hidden have been restored, and now appear in the objects.
     variables = set() if secret is None else {value for _, value in list_secret_variables(call, namespace)}
-    variables |= decrypted - secret_redaction.select_contained(decrypted, body.values)
+    variables |= decrypted - secret_redaction.select_secrets_occurring_in(decrypted, body.values)
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,
         objects=[
-            masking.hide_everywhere(secret_redaction.hide_in_object(each, secrets), variables) for each in made.objects
+            masking.mask_secrets_in_document(secret_redaction.redact_secret_object(each, secrets), variables)
+            for each in made.objects
         ],
         sources=made.sources,
-        notes=masking.hide_in_text(made.notes, secrets | variables),
+        notes=masking.mask_secrets_in_text(made.notes, secrets | variables),
     )
     return Response(answer)
 
 
-_DEPLOYERS: Mapping[str, Any] = {"access": VIEW_ENV.access, "permission": VIEW_ENV.permission, "sifted": True}
+_DEPLOYER_ACCESS: Mapping[str, Any] = {"access": VIEW_ENV.access, "permission": VIEW_ENV.permission, "sifted": True}
 """Access rules for users who may deploy in at least one namespace, because repositories may have credentials."""
 ROUTES = (
     Route(
         method="GET",
         path="/helm/charts",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=search_charts,
         parameters=(
             Parameter("keyword", description="a part of the name, the description or a keyword"),
@@ -186,7 +187,7 @@ ROUTES = (
     Route(
         method="POST",
         path="/helm/charts/fetch",
-        **_DEPLOYERS,
+        **_DEPLOYER_ACCESS,
         handler=fetch_chart,
         body=HelmChartBody,
         answer=HelmChartAnswer,

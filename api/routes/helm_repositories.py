@@ -10,11 +10,11 @@ from api.dispatch.resource_routes import make_list_route
 from api.formats.helm.charts.model import ChartRepository
 from api.formats.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
 from api.formats.helm.secrets import plan_deletion
-from api.formats.helm.sources import check_url
+from api.formats.helm.sources import validate_repository_url
 from api.http.errors import NotFound
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from consensus.authorization.access import Access
@@ -45,7 +45,7 @@ class HelmRepositoryAnswer(HelmRepositoryItem, frozen=True, kw_only=True):
     message: str
 
 
-def _item(state: State, name: str) -> HelmRepositoryItem:
+def _make_repository_item(state: State, name: str) -> HelmRepositoryItem:
     secret = find_repository_secret(state, name)
     url = "" if secret is None else without_credentials(secret.labels.get("url", ""))
     return HelmRepositoryItem(name=name, url=url, is_oci=ChartRepository(url=url).is_oci)
@@ -58,8 +58,8 @@ HELM_REPOSITORY = ResourceType(
     access=Access.SELF,
     has=lambda state, key: find_repository_secret(state, key) is not None,
     order=list_repository_names,
-    item=lambda context, key: _item(context.state, key),
-    visible=lambda context, key: context.identity.reach(get_read_need("secrets")).holds(DEFAULT),
+    item=lambda context, key: _make_repository_item(context.state, key),
+    visible=lambda context, key: context.identity.reach(get_read_permission("secrets")).holds(DEFAULT),
     listing=Listing("repositories", HelmRepositoryItem),
 )
 
@@ -70,7 +70,7 @@ async def add_repository(call: Call) -> Response:
     The credentials are stored as a secret in the namespace `default`.
     """
     body = await call.decode_body(HelmRepositoryBody)
-    url = check_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
+    url = validate_repository_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
     repository = ChartRepository(name=body.name, url=url, username=body.username, password=body.password)
     is_known = find_repository_secret(call.state, body.name) is not None
     await run_atomically(call, [plan_repository_write(call.state, repository)], titles=[f"repository {body.name}"])

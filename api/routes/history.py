@@ -27,7 +27,7 @@ RETENTION_S = 6 * 3600
 DEFAULT_RANGE_S = 3600
 DEFAULT_STEPS = 120
 _GROUPINGS: tuple[Grouping, ...] = get_args(Grouping)
-_NODES = RequiredPermission(Access.VIEW, "nodes:read")
+_READ_NODES_PERMISSION = RequiredPermission(Access.VIEW, "nodes:read")
 
 
 class History(Struct, frozen=True, kw_only=True):
@@ -50,13 +50,13 @@ async def get_history(call: Call) -> Response:
     """Get the CPU, memory and network usage of the last hours."""
     query, node_id = _query(call), call.query.text("node")
     if query.by == "node":
-        call.identity.authorise(_NODES)
+        call.identity.authorise(_READ_NODES_PERMISSION)
     answers, problems = await call_nodes(call.state, call.deps.nodes, node_id, READ_USAGE, query)
     if query.by != "node":
         answers = {
             each: [row for row in rows if call.reach.holds(row.namespace or None)] for each, rows in answers.items()
         }
-    if query.app and not any(answers.values()) and not problems and _owner(call, query.app) is None:
+    if query.app and not any(answers.values()) and not problems and _find_app_or_job(call, query.app) is None:
         raise NotFound(f"there is no app or job {query.app!r}, and there was none in the last hours")
     start_s = int(query.since_s // query.step_s) * query.step_s
     return Response(
@@ -77,10 +77,10 @@ def _query(call: Call) -> UsageQuery:
     since_s = max(until_s - DEFAULT_RANGE_S if since_s is None else since_s, call.now_s - RETENTION_S)
     if since_s > until_s:
         raise InvalidRequest("parameter 'until': expected a time after 'since', within the last 6 hours")
-    step_s = _step_s(call, until_s - since_s)
+    step_s = _parse_step_s(call, until_s - since_s)
     namespace = ""
     if app is not None:
-        row = _owner(call, app)
+        row = _find_app_or_job(call, app)
         prefix, app = split(app)
         namespace = prefix or call.default_namespace if row is None else row.spec.namespace
     return UsageQuery(by=by, since_s=since_s, until_s=until_s, step_s=step_s, namespace=namespace, app=app or "")
@@ -89,15 +89,15 @@ def _query(call: Call) -> UsageQuery:
 def _default_grouping(call: Call, app: str | None) -> Grouping:
     if app is not None:
         return "container"
-    return "app" if call.identity.reach(_NODES).nowhere else "node"
+    return "app" if call.identity.reach(_READ_NODES_PERMISSION).nowhere else "node"
 
 
-def _owner(call: Call, name: str) -> App | Job | None:
+def _find_app_or_job(call: Call, name: str) -> App | Job | None:
     """Return the app or job that `name` refers to, or None if it does not currently exist. Raises InvalidRequest."""
     return call.state.apps.get(call.resolve_key("apps", name)) or call.state.jobs.get(call.resolve_key("jobs", name))
 
 
-def _step_s(call: Call, range_s: float) -> int:
+def _parse_step_s(call: Call, range_s: float) -> int:
     """Return the interval length in seconds, rounded up to a multiple of MIN_STEP_S. Raises InvalidRequest."""
     text = call.query.text("step")
     if text is None:

@@ -7,10 +7,10 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from api.deps import ImageUnresolved
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.http.responses import Response
 from api.resources.route import Route
-from api.views.image_scan import SeveritiesView, VulnerabilityItem, objections, severities, vulnerability_item
+from api.views.image_scan import SeveritiesView, VulnerabilityItem, make_vulnerability_item, objections, severities
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.container import image_problems
@@ -59,7 +59,7 @@ async def scan_image(call: Call) -> Response:
     The first scan of an image takes a few seconds, or minutes if the image is large.
     """
     body = await call.decode_body(ScanBody)
-    refuse_problems(image_problems("image", body.image))
+    raise_for_problems(image_problems("image", body.image))
     namespace = body.namespace or call.default_namespace
     call.require(namespace)
     image, problem = await _resolve_digest(call, body.image, namespace)
@@ -70,7 +70,7 @@ async def scan_image(call: Call) -> Response:
         ScanAnswer(
             image=body.image,
             scan_time=format_utc(result.scanned_at_s),
-            vulnerabilities=[vulnerability_item(one) for one in report.vulnerabilities],
+            vulnerabilities=[make_vulnerability_item(one) for one in report.vulnerabilities],
             compliant=not against,
             scan_status="Completed",
             objections=against,

@@ -213,7 +213,7 @@ async def pull(call: Call) -> Response:
         PulledImageItem(node_id=node_id, id=image.id, digest=image.digest, new=image.new)
         for node_id, image in found.items()
     ]
-    message = _message(f"Image {body.image} pulled on", found, problems)
+    message = _format_result_message(f"Image {body.image} pulled on", found, problems)
     call.note(message)
     return Response(ImagePulledAnswer(pulled, problems, message))
 
@@ -238,13 +238,13 @@ async def prune_images(call: Call) -> Response:
     ]
     noun = "image" if len(removed) == 1 else "images"
     done = "would be removed from" if body.dry_run else "removed from"
-    message = _message(f"{len(removed)} {noun} {done}", found, problems)
+    message = _format_result_message(f"{len(removed)} {noun} {done}", found, problems)
     if not body.dry_run:
         call.note(message)
     return Response(ImagesPrunedAnswer(removed, sum(item.freed for item in removed), problems, message))
 
 
-def _message(done: str, nodes: Iterable[str], problems: list[NodeProblem]) -> str:
+def _format_result_message(done: str, nodes: Iterable[str], problems: list[NodeProblem]) -> str:
     failed = f"; failed on {', '.join(problem.node_id for problem in problems)}" if problems else ""
     return f"{done} {', '.join(nodes) or 'no node'}{failed}"
 

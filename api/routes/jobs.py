@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from api.containers.app_logs import make_run_source
-from api.dispatch.call import Call, refuse_problems
+from api.containers.app_logs import make_run_log_source
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InternalError, NotFound
-from api.http.responses import Message, Raw, Response, Stream
+from api.http.responses import Message, RawResponse, Response, Stream
 from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
@@ -19,7 +19,16 @@ from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respo
 from api.specs import image_pins
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
-from api.views.job import JobDetail, JobItem, RunDetail, RunItem, job_detail, job_item, run_detail, run_item
+from api.views.job import (
+    JobDetail,
+    JobItem,
+    RunDetail,
+    RunItem,
+    make_job_detail,
+    make_job_item,
+    make_run_detail,
+    make_run_item,
+)
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateJob, DeleteJob, EndRun, ForgetRuns, SuspendJob, TriggerJob, UpdateJob
 from consensus.model.job import Job, JobSpec
@@ -44,12 +53,12 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     warnings: list[str] = []
 
 
-def _job(call: Call) -> Job:
+def _require_job(call: Call) -> Job:
     return call.require_row(call.state.jobs, "name", "job")
 
 
 def _run(call: Call) -> Run:
-    job, run_id = _job(call), call.path["run_id"]
+    job, run_id = _require_job(call), call.path["run_id"]
     run = call.state.runs.get(run_id)
     if run is None or run.owner != job.name:
         raise NotFound(f"job {job.name!r} has no run {run_id!r}")
@@ -67,8 +76,8 @@ JOB = ResourceType(
     plural="jobs",
     permission="jobs:read",
     table="jobs",
-    item=lambda context, key: job_item(context.state, context.state.jobs[key]),
-    detail=lambda context, key: job_detail(context.state, context.state.jobs[key]),
+    item=lambda context, key: make_job_item(context.state, context.state.jobs[key]),
+    detail=lambda context, key: make_job_detail(context.state, context.state.jobs[key]),
     listing=Listing("jobs", JobItem),
     type=JobDetail,
     env_need=RequiredPermission(Access.OPERATE, "jobs:update"),
@@ -80,8 +89,8 @@ RUN = ResourceType(
     permission="jobs:read",
     table="runs",
     rank=lambda row: (-row.created_at_s,),
-    item=lambda context, key: run_item(context.state, context.state.runs[key]),
-    detail=lambda context, key: run_detail(context.state, context.state.runs[key]),
+    item=lambda context, key: make_run_item(context.state, context.state.runs[key]),
+    detail=lambda context, key: make_run_detail(context.state, context.state.runs[key]),
     listing=Listing("runs", RunItem),
     type=RunDetail,
     strings={"job": "job_name"},
@@ -91,10 +100,10 @@ RUN = ResourceType(
 
 async def create(call: Call) -> Response:
     """Create a job. A job without a schedule runs once, immediately."""
-    spec = await call.place_new_row(await call.decode_body(JobSpec))
-    refuse_problems(spec.problems())
+    spec = await call.resolve_new_namespace(await call.decode_body(JobSpec))
+    raise_for_problems(spec.problems())
     authorise_data_access(call, spec)
-    spec = image_pins.follow_tag(call.state, spec)
+    spec = image_pins.unpin_always_pull_job(call.state, spec)
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
@@ -110,10 +119,10 @@ async def update(call: Call) -> Response:
     job = call.state.jobs.get(name)
     before = None if job is None else job.spec
     body = await call.decode_body(JobSpec)
-    refuse_problems(body.problems())
-    spec = await call.place_replacement(body, "name", before)
+    raise_for_problems(body.problems())
+    spec = await call.resolve_replacement_key(body, "name", before)
     authorise_data_access(call, spec)
-    spec = image_pins.follow_tag(call.state, image_pins.drop_stale_digests(spec, before))
+    spec = image_pins.unpin_always_pull_job(call.state, image_pins.drop_stale_digests(spec, before))
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace, before)
     outcome = await call.propose(UpdateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
@@ -152,13 +161,13 @@ async def trigger(call: Call) -> Response:
 
 async def list_runs(call: Call) -> Response:
     """List the runs of a job, newest first."""
-    state, job = call.state, _job(call)
-    return await call.paginate(state.list_runs(job.name)[::-1], lambda run: run_item(state, run))
+    state, job = call.state, _require_job(call)
+    return await call.paginate(state.list_runs(job.name)[::-1], lambda run: make_run_item(state, run))
 
 
 async def get_run(call: Call) -> Response:
     """Get a run with its containers."""
-    return Response(run_detail(call.state, _run(call)))
+    return Response(make_run_detail(call.state, _run(call)))
 
 
 async def stop_run(call: Call) -> Response:
@@ -177,10 +186,10 @@ async def forget_run(call: Call) -> Response:
     return Response(Message(id=run.id, message="Run deleted successfully"))
 
 
-async def get_run_logs(call: Call) -> Response | Raw | Stream:
+async def get_run_logs(call: Call) -> Response | RawResponse | Stream:
     """Get the logs of all containers of a run."""
     run = _run(call)
-    return await respond_with_logs(call, make_run_source(run), call.state.specs[run.owner, run.revision])
+    return await respond_with_logs(call, make_run_log_source(run), call.state.specs[run.owner, run.revision])
 
 
 _JOB = Subject("jobs", "name")

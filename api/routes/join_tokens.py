@@ -21,9 +21,9 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
-from api.routes.auth import repeatable_seed
-from api.views.container import time_or_none
-from api.views.fields import same_fields
+from api.routes.auth import derive_idempotent_seed
+from api.views.container import format_optional_time
+from api.views.fields import extract_struct_fields
 from consensus.authorization.access import Access
 from consensus.commands import CreateJoinToken, DeleteJoinToken, RotateJoinSecret
 from consensus.encoding.timestamp import format_utc
@@ -86,13 +86,13 @@ class CreatedJoinToken(JoinTokenItem, frozen=True, kw_only=True):
     token: str
 
 
-def token_item(token: JoinToken) -> JoinTokenItem:
+def make_join_token_item(token: JoinToken) -> JoinTokenItem:
     return JoinTokenItem(
         id=token.id,
         description=token.description,
         created_by=token.created_by,
         created_at=format_utc(token.created_at_s),
-        expires_at=time_or_none(token.expires_at_s),
+        expires_at=format_optional_time(token.expires_at_s),
         uses=token.uses,
         used_by=list(token.used_by),
     )
@@ -104,7 +104,7 @@ JOIN_TOKEN = ResourceType(
     permission="cluster:create",
     table="join_tokens",
     order=lambda state: sorted(state.join_tokens, key=lambda i: (state.join_tokens[i].created_at_s, i)),
-    item=lambda context, key: token_item(context.state.join_tokens[key]),
+    item=lambda context, key: make_join_token_item(context.state.join_tokens[key]),
     listing=Listing("join_tokens", JoinTokenItem),
     access=Access.ADMIN,
 )
@@ -124,7 +124,7 @@ async def rotate_join_token(call: Call) -> Response:
     Nodes can no longer join with the old token or with `cluster_secret`.
     """
     delegation.require_non_expiring(call, "the cluster's join token")
-    await call.propose(plan_rotation(call))
+    await call.propose(plan_join_token_rotation(call))
     if (cluster := call.state.cluster) is None:
         raise InternalError("the join token was replaced, but the state has no cluster")
     # The daemon's current token may already come from a later rotation.
@@ -141,10 +141,10 @@ async def _format_token(call: Call, secret: str) -> str:
     return f"{prefix}.{secret}"
 
 
-def plan_rotation(call: Call) -> RotateJoinSecret:
+def plan_join_token_rotation(call: Call) -> RotateJoinSecret:
     """Return the command that replaces the cluster's join token. Raises Unavailable."""
     secret = secrets.token_hex(_SECRET_BYTES)
-    return RotateJoinSecret(_hash(secret), call.deps.seal(secret.encode()))
+    return RotateJoinSecret(_hash_secret(secret), call.deps.seal(secret.encode()))
 
 
 async def create_join_token(call: Call) -> Response:
@@ -157,15 +157,15 @@ async def create_join_token(call: Call) -> Response:
         lifetime_s = None if body.expires_in is None else duration_s(body.expires_in)
     except ValueError as error:
         raise InvalidRequest(f"expires_in: {error}") from None
-    seed = repeatable_seed(call, "join-token") or secrets.token_bytes(32)
+    seed = derive_idempotent_seed(call, "join-token") or secrets.token_bytes(32)
     secret = hashlib.sha256(b"secret" + seed).hexdigest()[: 2 * _SECRET_BYTES]
     token = JoinToken(
         id=hashlib.sha256(b"id" + seed).hexdigest()[:10],
-        secret_hash=_hash(secret),
+        secret_hash=_hash_secret(secret),
         created_by=call.identity.user_id,
         created_at_s=call.now_s,
         description=body.description,
-        expires_at_s=delegation.limit_expiry(call, None if lifetime_s is None else call.now_s + lifetime_s),
+        expires_at_s=delegation.cap_expiry_at_client_key(call, None if lifetime_s is None else call.now_s + lifetime_s),
         uses=body.uses,
         key_id=(call.identity.key_id or "") if call.state.feature_level >= BOUND_CREDENTIALS else "",
     )
@@ -173,7 +173,7 @@ async def create_join_token(call: Call) -> Response:
     created = call.state.join_tokens.get(token.id)
     if created is None:
         raise Conflict("an earlier request with this Idempotency-Key created a token, which was revoked since")
-    same = same_fields(JoinTokenItem, token_item(created))
+    same = extract_struct_fields(JoinTokenItem, make_join_token_item(created))
     return Response(CreatedJoinToken(**same, token=await _format_token(call, secret)), status=201)
 
 
@@ -187,7 +187,7 @@ async def delete_join_token(call: Call) -> Response:
     return Response(Message(id=token_id, message="Join token revoked"))
 
 
-def _hash(secret: str) -> str:
+def _hash_secret(secret: str) -> str:
     return hashlib.sha256(secret.encode()).hexdigest()
 
 

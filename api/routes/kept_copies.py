@@ -14,7 +14,7 @@ from msgspec import Meta, Struct
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.http.byte_body import Archive
+from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
@@ -22,15 +22,15 @@ from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, confirm_writer, read_compression
+from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, catch_up_before_volume_write, read_compression
 from api.routes.volume_files import format_file_time
-from api.views.volume import KeptCopyItem, kept_copy_item
+from api.views.volume import KeptCopyItem, make_kept_copy_item
 from consensus.authorization.access import Access
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
 from consensus.queries.backups.restores import find_volume_key
-from consensus.queries.volumes.copy_records import describe_reason, is_lost_or_removed
+from consensus.queries.volumes.copy_records import describe_why_kept, is_lost_or_removed
 from consensus.store import lookups
 from runtime.volumes.browsing import split_path
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptSelection
@@ -103,7 +103,7 @@ KEPT_COPY = ResourceType(
     permission="volumes:read",
     table="kept_copies",
     rank=lambda row: (row.kept_at_s,),
-    item=lambda context, key: kept_copy_item(context.state, context.state.kept_copies[key]),
+    item=lambda context, key: make_kept_copy_item(context.state, context.state.kept_copies[key]),
     listing=Listing("kept_copies", KeptCopyItem),
 )
 
@@ -128,7 +128,7 @@ def _select_files(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelec
     copy = _get_reachable_copy(call)
     if copy.comparison is None or copy.comparison.problem:
         raise Conflict(
-            f"kept copy {copy.id} has no list of unreplicated files ({describe_reason(copy)}):"
+            f"kept copy {copy.id} has no list of unreplicated files ({describe_why_kept(copy)}):"
             f" `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}` downloads all its files"
         )
     return copy, KeptSelection(copy.id, tuple("/" + "/".join(split_path(path)) for path in paths))
@@ -156,7 +156,7 @@ async def fetch_kept_files(call: Call) -> Stream:
     copy, selection = _select_files(call, filter(None, [call.query.text("under")]))
     pieces = call.deps.volumes.pack_kept(copy.node_id, selection)
     call.note()
-    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES["gzip"])
+    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES["gzip"])
 
 
 async def recover_kept_files(call: Call) -> Response:
@@ -165,7 +165,7 @@ async def recover_kept_files(call: Call) -> Response:
     Files that exist only in the copy are copied back into its volume, which may be in use. No file is overwritten.
     """
     body = await call.decode_body(RecoverFilesBody) if await call.has_body() else RecoverFilesBody()
-    await confirm_writer(call, _get_reachable_copy(call).volume)
+    await catch_up_before_volume_write(call, _get_reachable_copy(call).volume)
     copy, selection = _select_files(call, body.paths)
     count = await call.deps.nodes.call(copy.node_id, RECOVER_KEPT, selection)
     message = f"Copied {count} file{'s' * (count != 1)} back into volume {short(copy.volume)}"
@@ -180,7 +180,7 @@ async def backup(call: Call) -> Stream:
     compression, copy = read_compression(call), _get_reachable_copy(call)
     pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
     call.note()
-    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
+    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 
 async def restore(call: Call) -> Response:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from api.dispatch.call import Call
 from api.http.errors import ApiError, translate
 from api.routes.auth import replace_token_key
-from api.routes.join_tokens import plan_rotation
+from api.routes.join_tokens import plan_join_token_rotation
 from consensus.commands import Batch, DeleteJoinToken, MarkRepositoryExposed
 from consensus.log.features import GUARDED_BACKUPS
 
@@ -24,7 +24,7 @@ async def lock_out(call: Call, node_id: str) -> None:
     """
     if call.state.backup_policy is not None and call.state.feature_level >= GUARDED_BACKUPS:
         # Otherwise the leader would upload the new keys to a repository that the machine can read.
-        await call.follow_up().propose(MarkRepositoryExposed(node_id))
+        await call.copy_for_next_command().propose(MarkRepositoryExposed(node_id))
     # The join token is rotated first, or the machine could rejoin and fetch the new keys. The login key is rotated
     # last, because that ends the caller's own session. The machine may still receive the Raft log, so the final join
     # token and the login key are encrypted with the new key.
@@ -32,9 +32,9 @@ async def lock_out(call: Call, node_id: str) -> None:
         "the join token": lambda: _replace_join_tokens(call, node_id),
         "the gossip key": call.deps.gossip_keys.rotate,
         "the key of the secrets": call.deps.rotate_member_key,
-        "the interim join token": lambda: call.follow_up().propose(plan_rotation(call)),
+        "the interim join token": lambda: call.copy_for_next_command().propose(plan_join_token_rotation(call)),
         # The old key gets no grace period, because the machine can use it to sign a token for any user.
-        "the key of logins": lambda: replace_token_key(call.follow_up(), previous_until_s=0.0),
+        "the key of logins": lambda: replace_token_key(call.copy_for_next_command(), previous_until_s=0.0),
     }
     failures: dict[str, ApiError] = {}
     for name, step in steps.items():
@@ -55,4 +55,6 @@ async def _replace_join_tokens(call: Call, node_id: str) -> None:
     Other tokens stay valid, such as those of cloud machines that are still booting.
     """
     used = sorted(token.id for token in call.state.join_tokens.values() if node_id in token.used_by)
-    await call.follow_up().propose(Batch(commands=[plan_rotation(call), *map(DeleteJoinToken, used)]))
+    await call.copy_for_next_command().propose(
+        Batch(commands=[plan_join_token_rotation(call), *map(DeleteJoinToken, used)])
+    )

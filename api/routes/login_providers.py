@@ -16,7 +16,7 @@ from consensus.authorization.access import Access
 from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateLoginProvider
 from consensus.model.login_provider import LoginProvider
 from consensus.model.user import Role
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.store.tables import get_row_table
 
 LOGIN_PROVIDER = replace(
@@ -36,9 +36,9 @@ async def _check_can_configure(call: Call, provider: LoginProvider) -> None:
     """
     # This needs an admin's permissions: a provider can add users to any group, and receives any secret that its
     # configuration names.
-    delegation.authorise_grant(call, grants.of_roles(call.state, [Role.ADMIN]), what="a login provider")
+    delegation.authorise_grant(call, grants.compute_roles_grant(call.state, [Role.ADMIN]), what="a login provider")
     if call.state.feature_level < (level := get_row_table(LoginProvider).level):
-        raise translate_refusal(refuse_level(call.state.feature_level, level))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
 
 
 ROUTES = make_crud_routes(

@@ -44,25 +44,25 @@ async def list_long_operations(call: Call) -> Response:
     stacks = sorted(filter(call.reach.holds, waits.list_busy_stacks(state)))
     items = [each for stack in stacks for each in _list_stack_operations(state, stack, call.now_s)]
     if call.reach.everywhere:
-        items += _list_running(state, CLUSTER)
+        items += _list_running_operations(state, CLUSTER)
         waiters = (each for node_id in sorted(state.nodes) for each in waits.list_node_waiters(state, node_id))
-        items += (_describe_waiter(None, each) for each in waiters)
+        items += (_describe_waiting_operation(None, each) for each in waiters)
     return await call.paginate(items, lambda each: each)
 
 
 def _list_stack_operations(state: State, stack: str, now_s: float) -> Iterator[LongOperation]:
     waiters = waits.list_waiters(state, stack, now_s)
     titles = {each.title for each in waiters}
-    yield from (each for each in _list_running(state, stack) if each.title not in titles)
-    yield from (_describe_waiter(stack, each) for each in waiters)
+    yield from (each for each in _list_running_operations(state, stack) if each.title not in titles)
+    yield from (_describe_waiting_operation(stack, each) for each in waiters)
 
 
-def _list_running(state: State, stack: str) -> Iterator[LongOperation]:
+def _list_running_operations(state: State, stack: str) -> Iterator[LongOperation]:
     for claim in {each.title: each for each in list_claims(state, stack, _LISTED_ACTIVITIES)}.values():
         yield LongOperation(namespace=stack or None, title=claim.title, status="running", message=claim.describe())
 
 
-def _describe_waiter(stack: str | None, waiter: waits.Waiter) -> LongOperation:
+def _describe_waiting_operation(stack: str | None, waiter: waits.WaitingOperation) -> LongOperation:
     return LongOperation(namespace=stack, title=waiter.title, status="waiting", message=waiter.describe())
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from api.dispatch.resource_routes import make_list_route
 from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
-from api.views.namespace import NamespaceItem, rows_by_namespace
+from api.views.namespace import NamespaceItem, count_rows_by_namespace
 from consensus.authorization.access import Access
 
 NAMESPACE = ResourceType(
@@ -16,8 +16,8 @@ NAMESPACE = ResourceType(
     plural="namespaces",
     permission="",
     access=Access.SELF,
-    has=lambda state, key: key in rows_by_namespace(state),
-    order=lambda state: sorted(rows_by_namespace(state)),
+    has=lambda state, key: key in count_rows_by_namespace(state),
+    order=lambda state: sorted(count_rows_by_namespace(state)),
     item=lambda context, key: context.namespaces[key],
     visible=lambda context, key: key in context.namespaces,
     listing=Listing("namespaces", NamespaceItem),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.resources.listing import Listing
-from api.views.network_policy import NetworkPolicyItem, network_policy_item
+from api.views.network_policy import NetworkPolicyItem, make_network_policy_item
 from consensus.commands import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy
 from consensus.model.network_policy import NetworkPolicy
 
@@ -20,7 +20,7 @@ NETWORK_POLICY = declare_crud_resource(
     },
     path="/security/network-policies",
     listing=Listing("policies", NetworkPolicyItem),
-    item=lambda context, policy: network_policy_item(context.state, policy),
+    item=lambda context, policy: make_network_policy_item(context.state, policy),
 )
 ROUTES = make_crud_routes(NETWORK_POLICY, CreateNetworkPolicy, UpdateNetworkPolicy, DeleteNetworkPolicy)
 RESOURCE_TYPES = (NETWORK_POLICY,)

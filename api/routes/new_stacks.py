@@ -18,15 +18,15 @@ from msgspec.structs import asdict
 
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import load_settings
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.formats.detection.stored_method import StoredMethods
 from api.http.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from api.http.responses import Response
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from api.views.stack import has_members
+from api.views.stack import stack_has_members
 from api.views.stack_source import RepositoryInspectionBody
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.log.features import BUILD_SETTINGS, STACK_SETTINGS
@@ -34,16 +34,16 @@ from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_stack import StackFormat
-from consensus.model.preview import make_label
+from consensus.model.preview import make_dns_label
 from consensus.model.secret import SecretUnavailable
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.ssh import parse_host_keys
 from consensus.queries.network.domains import get_api_domain
-from runtime.pipelines.checkout import Extras, Repository
+from runtime.pipelines.checkout import CheckoutOptions, Repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import open_repository
 
-_DEPLOY = RequiredPermission(Access.OPERATE, "apps:create")
+_DEPLOY_PERMISSION = RequiredPermission(Access.OPERATE, "apps:create")
 _TIMEOUT_S = 90.0
 _BRANCH_TIMEOUT_S = 10.0
 _MAX_CHECKOUT_BYTES = 1024**3
@@ -80,14 +80,14 @@ class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
 async def check_stack_name(call: Call) -> Response:
     """Check whether a stack name is available, and get a suggested domain."""
     name, state = parse_stack_name(call.path["stack_name"]), call.state
-    if not (call.reach.holds(name) or call.identity.reach(get_read_need("apps")).holds(name)):
+    if not (call.reach.holds(name) or call.identity.reach(get_read_permission("apps")).holds(name)):
         raise NotFound(f"there is no namespace {name!r} that you can deploy to; a stack has the name of its namespace")
     call.require(name)
     has_settings, domain = state.feature_level >= STACK_SETTINGS, None
-    if base := section_of(state.settings, DomainSettings).base:
-        names = (f"{make_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
+    if base := read_settings_section(state.settings, DomainSettings).base:
+        names = (f"{make_dns_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
         domain = next(each for each in names if each not in state.apps_by_domain and each != get_api_domain(state))
-    is_taken = has_members(state, name)
+    is_taken = stack_has_members(state, name)
     return Response(
         StackNameAnswer(
             is_taken=is_taken,
@@ -106,15 +106,15 @@ async def inspect_repository(call: Call) -> Response:
     """
     body = await call.decode_body(RepositoryInspectionBody)
     name = parse_stack_name(call.path["stack_name"])
-    for need in (_DEPLOY, VIEW_ENV):
+    for need in (_DEPLOY_PERMISSION, VIEW_ENV):
         call.identity.authorise_in(need, name)
-    refuse_problems(body.problems())
-    images, settings = section_of(call.state.settings, BuildSettings), load_settings(call, name)
+    raise_for_problems(body.problems())
+    images, settings = read_settings_section(call.state.settings, BuildSettings), load_settings(call, name)
     build, kind = body.build.apply_to(settings.build), body.format
-    refuse_problems((f"build.{field}", text) for field, text in build.problems())
+    raise_for_problems((f"build.{field}", text) for field, text in build.problems())
     if kind == "auto":
         kind = await _find_build_method(call, name) if build.build_method is None else "dockerfile"
-    login = "" if body.repository_secret is None else _read_credentials(call, name, body.repository_secret)
+    login = "" if body.repository_secret is None else _read_repository_secret(call, name, body.repository_secret)
     host_keys = parse_host_keys(body.host_key) if body.host_key else []
     # Limit concurrent inspections, because each checkout takes disk space.
     _CHECKOUT_SEMAPHORE.set(readers := _CHECKOUT_SEMAPHORE.get(trio.Semaphore(_MAX_CONCURRENT_CHECKOUTS)))
@@ -127,7 +127,7 @@ async def inspect_repository(call: Call) -> Response:
                 )
                 default, branches = await repository.list_branches(folder)
                 branch = body.branch or default
-                commit_hash, message = await _check_out(repository, branch, folder)
+                commit_hash, message = await _check_out_with_size_limit(repository, branch, folder)
                 request = InspectionRequest(
                     checkout=str(folder),
                     path=body.path,
@@ -157,9 +157,11 @@ async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | Non
     """
     with trio.move_on_after(_BRANCH_TIMEOUT_S):
         try:
-            for need in (_DEPLOY, VIEW_ENV):
+            for need in (_DEPLOY_PERMISSION, VIEW_ENV):
                 call.identity.authorise_in(need, stack)
-            login = "" if spec.repository_secret is None else _read_credentials(call, stack, spec.repository_secret)
+            login = (
+                "" if spec.repository_secret is None else _read_repository_secret(call, stack, spec.repository_secret)
+            )
             host_keys = parse_host_keys(spec.build_config.host_key) if spec.build_config.host_key else []
             default, branches = await call.deps.list_branches(spec.repository_url, login, host_keys)
         except (CheckoutFailed, OSError, InvalidRequest, PermissionDenied, Unavailable):
@@ -181,9 +183,9 @@ async def _find_build_method(call: Call, stack: str) -> StackFormat:
         raise Unavailable(str(error)) from None
 
 
-def _read_credentials(call: Call, stack: str, secret: str) -> str:
+def _read_repository_secret(call: Call, stack: str, secret: str) -> str:
     # The caller chooses the git server that receives the secret, so they need permission to read it.
-    call.identity.authorise_in(get_read_need("secrets"), stack)
+    call.identity.authorise_in(get_read_permission("secrets"), stack)
     if (row := find_secret(call.state, stack, secret)) is None:
         raise InvalidRequest(f"repository_secret: namespace {stack!r} has no secret {secret!r}")
     try:
@@ -202,7 +204,7 @@ async def _discard_output(_line: str) -> None:
     """Discard a line of git's output. Only git's final error is reported."""
 
 
-async def _check_out(repository: Repository, branch: str, folder: Path) -> tuple[str, str]:
+async def _check_out_with_size_limit(repository: Repository, branch: str, folder: Path) -> tuple[str, str]:
     """Check out `branch` into `folder`, and return the commit's hash and message.
 
     Raises CheckoutFailed, also if the checkout exceeds `_MAX_CHECKOUT_BYTES`.
@@ -218,7 +220,7 @@ async def _check_out(repository: Repository, branch: str, folder: Path) -> tuple
         nursery.start_soon(watch_size, nursery.cancel_scope)
         try:
             commit = await repository.check_out(
-                branch, None, folder, _discard_output, Extras(submodules=False, lfs=False)
+                branch, None, folder, _discard_output, CheckoutOptions(submodules=False, lfs=False)
             )
             return commit.hash, commit.message
         except (CheckoutFailed, OSError) as error:
@@ -242,8 +244,8 @@ ROUTES = (
     Route(
         method="GET",
         path="/stacks/{stack_name}/availability",
-        access=_DEPLOY.access,
-        permission=_DEPLOY.permission,
+        access=_DEPLOY_PERMISSION.access,
+        permission=_DEPLOY_PERMISSION.permission,
         handler=check_stack_name,
         answer=StackNameAnswer,
         sifted=True,

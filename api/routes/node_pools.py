@@ -9,7 +9,7 @@ from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.interfaces.cloud_instance import CloudRefusal, InstanceType
 from api.resources.listing import Listing
-from api.views.node_pool import NodePoolItem, node_pool_item
+from api.views.node_pool import NodePoolItem, make_node_pool_item
 from consensus.authorization.access import Access
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
 from consensus.model.node_pool import HOURS_PER_MONTH, NodePool
@@ -32,7 +32,7 @@ NODE_POOL = replace(
         },
         path="/cloud/pools",
         listing=Listing("pools", NodePoolItem),
-        item=lambda context, pool: node_pool_item(context.state, pool),
+        item=lambda context, pool: make_node_pool_item(context.state, pool),
     ),
     has_own_commands=True,
 )
@@ -62,7 +62,7 @@ async def _validate_pool(call: Call, pool: NodePool) -> None:
                 f"instance_type: provider {pool.provider!r} has no type {pool.instance_type!r} in its region"
                 + (f"; similar ones are: {similar}" if similar else "")
             )
-        _check_cost(pool, chosen, answer.price_problem)
+        _check_monthly_cost_limit(pool, chosen, answer.price_problem)
         await call.deps.cloud.perform_dry_run(f"{pool.name}-1", pool.machine_spec)
     except CloudRefusal as error:
         raise InvalidRequest(str(error)) from error
@@ -72,7 +72,7 @@ def _get_validated_fields(pool: NodePool) -> tuple[object, ...]:
     return pool.machine_spec, pool.monthly_cost_limit, pool.hourly_price
 
 
-def _check_cost(pool: NodePool, chosen: InstanceType, problem: str) -> None:
+def _check_monthly_cost_limit(pool: NodePool, chosen: InstanceType, problem: str) -> None:
     limit, price = pool.monthly_cost_limit, pool.hourly_price or chosen.hourly_price
     if limit is None:
         return

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
@@ -16,7 +16,7 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.lock_out import lock_out
-from api.views.node import VIEW_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
+from api.views.node import VIEW_CONTAINERS, NodeDetail, NodeItem, make_node_detail, make_node_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.log.features import GUARDED_BACKUPS
@@ -73,7 +73,7 @@ class LabelChangesBody(Struct, frozen=True, forbid_unknown_fields=True):
     remove_taints: list[TaintName] = field(default_factory=list)
 
 
-def get_path_node(call: Call) -> Node:
+def require_node(call: Call) -> Node:
     """Return the node named in the request path. Raises NotFound."""
     return call.require_row(call.state.nodes, "node_id", "node")
 
@@ -83,8 +83,8 @@ NODE = ResourceType(
     plural="nodes",
     permission="nodes:read",
     table="nodes",
-    item=lambda context, key: node_item(context.state, context.cluster, context.members, context.state.nodes[key]),
-    detail=lambda context, key: node_detail(
+    item=lambda context, key: make_node_item(context.state, context.cluster, context.members, context.state.nodes[key]),
+    detail=lambda context, key: make_node_detail(
         context.state, context.cluster, context.state.nodes[key], reach=context.identity.reach(VIEW_CONTAINERS)
     ),
     listing=Listing("nodes", NodeItem),
@@ -104,15 +104,15 @@ async def set_maintenance(call: Call) -> Response:
 
 async def set_labels(call: Call) -> Response:
     """Replace the labels of a node and, if given, its taints."""
-    node = get_path_node(call)
+    node = require_node(call)
     body = await call.decode_body(LabelsBody)
     taints = node.taints if body.taints is None else body.taints
-    refuse_problems(_taint_problems("taints", taints))
+    raise_for_problems(_list_taint_problems("taints", taints))
     await call.propose(LabelNode(node_id=node.id, labels=body.labels, taints=taints))
     return Response(Message(id=node.id, message="Node labelled successfully"))
 
 
-def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effect: bool = False) -> Problems:
+def _list_taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effect: bool = False) -> Problems:
     for i, taint in enumerate(taints):
         if taint.effect not in TAINT_EFFECTS and not (any_effect and not taint.effect):
             yield f"{path}[{i}].effect", f"expected one of {', '.join(TAINT_EFFECTS)}, got {taint.effect!r}"
@@ -122,10 +122,10 @@ def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effec
 
 async def change_labels(call: Call) -> Response:
     """Change individual labels and taints of a node."""
-    node = get_path_node(call)
+    node = require_node(call)
     body = await call.decode_body(LabelChangesBody)
-    refuse_problems(_taint_problems("add_taints", body.add_taints))
-    refuse_problems(_taint_problems("remove_taints", body.remove_taints, any_effect=True))
+    raise_for_problems(_list_taint_problems("add_taints", body.add_taints))
+    raise_for_problems(_list_taint_problems("remove_taints", body.remove_taints, any_effect=True))
     if "" in body.labels:
         raise InvalidRequest("labels: expected a key, got an empty one")
     removed = [Taint(key=name.key, effect=name.effect) for name in body.remove_taints]
@@ -183,7 +183,7 @@ async def leave(call: Call) -> Response:
 
     Its containers and replicated volumes move to other nodes, and then its daemon stops.
     """
-    node = get_path_node(call)
+    node = require_node(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()
     claims = list_node_conflicts(call.state, Step.LEAVE, node.id)

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
-from api.containers.fan_out import NodeProblem, ask_nodes
+from api.containers.fan_out import NodeProblem, query_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
@@ -23,8 +23,8 @@ from consensus.model.observability_settings import (
     MetricsSettings,
     TracingSettings,
 )
-from consensus.model.setting import Value, kinds, section_of
-from consensus.outcomes import refuse_level
+from consensus.model.setting import Value, kinds, read_settings_section
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.apps import data_uses
 from consensus.store.state import State
 
@@ -180,7 +180,7 @@ class ObservabilityAnswer(Struct, frozen=True, kw_only=True):
 
 async def exports(call: Call) -> Response:
     """Get the exports of metrics, traces and logs, with their status on each node."""
-    answers, problems = await ask_nodes(call.state, None, call.deps.exports.status)
+    answers, problems = await query_nodes(call.state, None, call.deps.exports.status)
     nodes = [
         NodeExport(node_id=node_id, **structs.asdict(status)) for node_id, found in answers.items() for status in found
     ]
@@ -204,7 +204,7 @@ async def configure_metrics(call: Call) -> Response:
         changes["collectors"] = ",".join(dict.fromkeys(changes["collectors"]))
     if not body.port and not _get_metrics_export(call.state).port:
         changes["port"] = 9090 if body.port is UNSET else 0
-    await call.propose(ChangeSettings(_to_settings("metrics", changes)))
+    await call.propose(ChangeSettings(_validate_as_settings("metrics", changes)))
     now = _get_metrics_export(call.state)
     return Response(MetricsAnswer(**structs.asdict(now), message="Metrics configured successfully"))
 
@@ -222,8 +222,8 @@ async def configure_tracing(call: Call) -> Response:
     body = await call.decode_body(TracingBody, answer=TracingAnswer)
     if not (body.endpoint or _get_tracing_export(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://jaeger:14268/api/traces")
-    _check_secret(call, body.secret)
-    await call.propose(ChangeSettings(_to_settings("tracing", _get_set_fields(body))))
+    _require_secret_exists(call, body.secret)
+    await call.propose(ChangeSettings(_validate_as_settings("tracing", _get_set_fields(body))))
     now = _get_tracing_export(call.state)
     return Response(TracingAnswer(**structs.asdict(now), message="Tracing configured successfully"))
 
@@ -245,10 +245,10 @@ async def configure_logging(call: Call) -> Response:
     body = await call.decode_body(LoggingBody, answer=LoggingAnswer)
     if not (body.endpoint or _get_logging_export(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://elasticsearch:9200")
-    _check_secret(call, body.secret)
-    settings, level = _to_settings("logging", _get_set_fields(body)), call.state.feature_level
+    _require_secret_exists(call, body.secret)
+    settings, level = _validate_as_settings("logging", _get_set_fields(body)), call.state.feature_level
     if (needed := max((kinds()[key].level for key in settings), default=level)) > level:
-        raise translate_refusal(refuse_level(level, needed))
+        raise translate_refusal(refuse_feature_level(level, needed))
     await call.propose(ChangeSettings(settings))
     now = _get_logging_export(call.state)
     return Response(LoggingAnswer(**structs.asdict(now), message="Logging configured successfully"))
@@ -271,21 +271,21 @@ async def _test_export(call: Call, name: ExportName) -> Response:
     return Response(ExportTest(not problem, problem or "The target accepted a test item"))
 
 
-def _check_secret(call: Call, reference: str | UnsetType) -> None:
+def _require_secret_exists(call: Call, reference: str | UnsetType) -> None:
     if reference and data_uses.resolve_secret(call.state, reference) is None:
         raise InvalidRequest(f"secret: there is no secret {reference!r}")
 
 
 def _get_tracing_export(state: State) -> TracingExport:
-    return TracingExport(**structs.asdict(section_of(state.settings, TracingSettings)))
+    return TracingExport(**structs.asdict(read_settings_section(state.settings, TracingSettings)))
 
 
 def _get_logging_export(state: State) -> LoggingExport:
-    return LoggingExport(**structs.asdict(section_of(state.settings, LoggingSettings)))
+    return LoggingExport(**structs.asdict(read_settings_section(state.settings, LoggingSettings)))
 
 
 def _get_metrics_export(state: State) -> MetricsExport:
-    settings = section_of(state.settings, MetricsSettings)
+    settings = read_settings_section(state.settings, MetricsSettings)
     groups = settings.collectors.split(",")
     return MetricsExport(
         port=settings.port,
@@ -299,7 +299,7 @@ def _get_set_fields(body: Struct) -> dict[str, Any]:
     return {name: value for name, value in structs.asdict(body).items() if value is not UNSET}
 
 
-def _to_settings(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
+def _validate_as_settings(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
     """Validate `changes`, and return them as cluster settings with keys in `section`.
 
     Raises InvalidRequest. Validating before the proposal keeps credentials that are embedded in a URL out of the Raft

@@ -8,7 +8,7 @@ from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.route import Route
-from api.views.overlay import OverlayView, overlay_view
+from api.views.overlay import OverlayView, make_overlay_view
 from consensus.authorization.access import Access
 from consensus.commands import EncryptOverlay, ExtendOverlay
 from consensus.model.network import Encryption, in_ranges
@@ -25,7 +25,7 @@ class OverlayBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 async def get_overlay(call: Call) -> Response:
     """Get the overlay network, which connects the containers of all nodes."""
-    return Response(overlay_view(call.state, call.deps.cluster.members()))
+    return Response(make_overlay_view(call.state, call.deps.cluster.members()))
 
 
 async def add_range(call: Call) -> Response:

@@ -21,8 +21,8 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
-from api.views.fields import same_fields
-from api.views.owner import OwnedItem, describe_owned
+from api.views.fields import extract_struct_fields
+from api.views.owner import OwnedItem, describe_automation
 from consensus.apply.ownership import plan_user_deletion
 from consensus.authorization import grants
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
@@ -30,13 +30,13 @@ from consensus.commands import SetOwnership
 from consensus.log.features import OWNERS
 from consensus.model.namespace import short
 from consensus.model.ownership import OWNED_TABLES, AuthorRights, DelegateKind, NodePower, Ownership, Person
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.security import owners
 from consensus.queries.security.delegates import Delegate, find_delegate, list_delegates
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_READ_NEEDS: dict[DelegateKind, RequiredPermission] = {
+_READ_PERMISSIONS: dict[DelegateKind, RequiredPermission] = {
     "pipeline": RequiredPermission(Access.VIEW, "apps:read"),
     "job": RequiredPermission(Access.VIEW, "jobs:read"),
     "backup-schedule": RequiredPermission(Access.VIEW, "volumes:read"),
@@ -79,19 +79,19 @@ async def list_owned(call: Call) -> Response:
     automations for which that user chose a destination or granted node access.
     """
     state, now_s = call.state, call.now_s
-    reaches = {kind: call.identity.reach(need) for kind, need in _READ_NEEDS.items()}
+    reaches = {kind: call.identity.reach(need) for kind, need in _READ_PERMISSIONS.items()}
     visible = [each for each in list_delegates(state) if reaches[each.kind].holds(each.namespace)]
     request = call.read_list_request()
     filters = (
         *request.drop_filters("owner").filters,
-        *(partial(_depends_on, user) for user in request.list_expected("owner")),
+        *(partial(_is_user_responsible, user) for user in request.list_filter_values("owner")),
     )
     return await call.make_page(
-        visible, lambda each: describe_owned(state, each, now_s), replace(request, filters=filters)
+        visible, lambda each: describe_automation(state, each, now_s), replace(request, filters=filters)
     )
 
 
-def _depends_on(user_id: str, item: OwnedItem) -> bool:
+def _is_user_responsible(user_id: str, item: OwnedItem) -> bool:
     return user_id in item.responsible
 
 
@@ -101,7 +101,7 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
     if kind != "export" and key not in getattr(state, OWNED_TABLES[kind]):
         raise NotFound(f"there is no {OWNED_TABLES[kind].removesuffix('s').replace('_', ' ')} {key!r}")
     if state.feature_level < OWNERS:
-        raise translate_refusal(refuse_level(state.feature_level, OWNERS))
+        raise translate_refusal(refuse_feature_level(state.feature_level, OWNERS))
     if (delegate := find_delegate(state, kind, key)) is None:
         raise Conflict(
             f"{short(key)!r} has no owner, because it has no {_AUTOMATED_FEATURE_BY_KIND.get(kind, 'stack')}"
@@ -117,16 +117,16 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
         node_power=_choose_node_access(call, delegate, known, body.node_power, client),
         chosen_by=known.chosen_by if kept and known else {},
     )
-    if fault := owners.find_fault(state, delegate, row, call.now_s):
+    if fault := owners.explain_authorization_failure(state, delegate, row, call.now_s):
         advice = "; node_power grants it yours" if owners.is_privileged(delegate, row) and not body.node_power else ""
         raise Conflict(f"{delegate.title} could not act, because {fault}{advice}")
     rights = None if kept or row.owner is None or kind != "pipeline" else _find_author_permissions(state, row.owner)
     await call.propose(SetOwnership(row, rights))
-    item = describe_owned(call.state, delegate, call.now_s)
+    item = describe_automation(call.state, delegate, call.now_s)
     warnings = list(_list_node_access_warnings(state, delegate)) if item.node_power else []
     power = "with" if item.node_power else "without"
     message = f"{kind} {item.name} acts for {item.owner}, {power} node access"
-    return Response(OwnerAnswer(**same_fields(OwnedItem, item), message=message, warnings=warnings))
+    return Response(OwnerAnswer(**extract_struct_fields(OwnedItem, item), message=message, warnings=warnings))
 
 
 def _find_unchanged_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
@@ -155,7 +155,7 @@ def authorise_new_owner(call: Call, name: str, *, field: str) -> str:
     user = call.state.users.get(name)
     if user is None:
         raise InvalidRequest(f"{field}: expected the name of a user, got {name[:80]!r}")
-    delegation.require_permissions(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_permissions(call, grants.compute_user_grant(call.state, user), what=f"user {user.username}")
     return user.id
 
 
@@ -168,7 +168,7 @@ def describe_user_deletion(call: Call, user_id: str, heir: str = "") -> list[str
         return []
     lines = []
     for delegate, row in plan_user_deletion(call.state, user_id, heir=heir, deleter=call.identity.user_id):
-        fault = owners.find_fault(call.state, delegate, row, call.now_s)
+        fault = owners.explain_authorization_failure(call.state, delegate, row, call.now_s)
         if fault and heir and (row.owner == Person(user_id=heir) or heir in row.chosen_by.values()):
             raise Conflict(f"parameter 'hand_to': {delegate.title} could not act for {heir}, because {fault}")
         if fault:

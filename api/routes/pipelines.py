@@ -12,10 +12,14 @@ from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
 from api.auth.identity import RunScope
-from api.auth.run_identity import advise_adoption, find_owner_identity
-from api.deploy_engine.pipeline_variables import has_one_store, keep_variables, propose_with_variables
+from api.auth.run_identity import find_owner_identity, format_ownership_hint
+from api.deploy_engine.pipeline_variables import (
+    add_existing_variables,
+    has_unified_variable_store,
+    propose_with_variables,
+)
 from api.deploy_engine.settings_store import get_git_variables
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
 from api.http.errors import (
@@ -31,19 +35,14 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.repeatable import RANDOM
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation, previews
-from api.views.fields import same_fields
-from api.views.pipeline import (
-    PipelineDetail,
-    PipelineItem,
-    pipeline_detail,
-    pipeline_item,
-)
-from api.views.pipeline_run import PipelineRunItem, describe_run_status, pipeline_run_item
+from api.views.fields import extract_struct_fields
+from api.views.pipeline import PipelineDetail, PipelineItem, make_pipeline_detail, make_pipeline_item
+from api.views.pipeline_run import PipelineRunItem, describe_run_status, make_pipeline_run_item
 from consensus.apply.pipeline import find_by_webhook
 from consensus.apply.pipeline_run import obstacle, runs_of
 from consensus.authorization.access import NAMESPACED, VIEW_ENV, Access, RequiredPermission
@@ -60,11 +59,11 @@ from consensus.commands import (
 from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES, OWNERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.ownership import AuthorRights, Person
-from consensus.model.pipeline import Pipeline, PipelineSpec, is_ref
+from consensus.model.pipeline import Pipeline, PipelineSpec, is_valid_git_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.ssh import is_ssh
-from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_level
-from consensus.queries.security.owners import explain_stop
+from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_feature_level
+from consensus.queries.security.owners import explain_stopped_delegate
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
 from runtime.pipelines.poller import POLL_ONCE, choose_poller
@@ -155,13 +154,13 @@ class PipelineLogAnswer(Struct, frozen=True):
     attempt: int
 
 
-def _describe(context: ReadContext, key: str) -> PipelineDetail:
+def _make_pipeline_detail(context: ReadContext, key: str) -> PipelineDetail:
     """Return the details of a pipeline.
 
     Read-only users see only the scheme and host of `webhook_url`, because its path or query often contains a token.
     """
     row = context.state.pipelines[key]
-    detail = pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
+    detail = make_pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
     if not detail.webhook_url or context.identity.reach(RequiredPermission(Access.OPERATE, "apps:update")).holds(
         row.namespace
     ):
@@ -175,10 +174,10 @@ PIPELINE = ResourceType(
     plural="pipelines",
     permission="apps:read",
     table="pipelines",
-    item=lambda context, key: pipeline_item(
+    item=lambda context, key: make_pipeline_item(
         context.state, context.state.pipelines[key], context.last_pipeline_runs.get(key)
     ),
-    detail=_describe,
+    detail=_make_pipeline_detail,
     listing=Listing("pipelines", PipelineItem),
     type=PipelineDetail,
     as_json=frozenset({"steps", *(name for name in PipelineSpec.__struct_fields__ if name.endswith("_config"))}),
@@ -190,7 +189,7 @@ PIPELINE_RUN = ResourceType(
     permission="apps:read",
     table="pipeline_runs",
     rank=lambda row: (-row.created_at_s, -row.number),
-    item=lambda context, key: pipeline_run_item(context.state, context.state.pipeline_runs[key]),
+    item=lambda context, key: make_pipeline_run_item(context.state, context.state.pipeline_runs[key]),
     listing=Listing("runs", PipelineRunItem),
     as_json=frozenset({"tests"}),
 )
@@ -206,22 +205,22 @@ def _require_run(call: Call) -> PipelineRun:
 
 def _build_spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     """Validate the request body and convert it to a pipeline spec. Raises InvalidRequest or PermissionDenied."""
-    refuse_problems(body.problems())
+    raise_for_problems(body.problems())
     if is_ssh(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
-        raise translate_refusal(refuse_level(call.state.feature_level, DEPLOY_KEYS))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, DEPLOY_KEYS))
     if body.secrets and call.identity.access < Access.VIEW:
         # A user who chooses the git server or the commands could use either to read the secrets.
-        call.identity.authorise_in(get_read_need("secrets"), namespace)
-    return PipelineSpec(**same_fields(PipelineSpec, body))
+        call.identity.authorise_in(get_read_permission("secrets"), namespace)
+    return PipelineSpec(**extract_struct_fields(PipelineSpec, body))
 
 
-def _author_permissions(call: Call) -> AuthorRights:
+def _get_author_permission_level(call: Call) -> AuthorRights:
     if call.author.may_change_nodes or call.state.feature_level < CONFINED_WORKLOADS:
         return "nodes"
     return "cluster" if call.reach.everywhere else "namespaces"
 
 
-def _owner(call: Call, spec: PipelineSpec) -> Person | None:
+def _get_stack_pipeline_owner(call: Call, spec: PipelineSpec) -> Person | None:
     """Return the requesting user as the owner of a stack pipeline, or None if the pipeline deploys no stack.
 
     This user becomes the owner when the pipeline is created. Below feature level 5, every edit also replaces the owner.
@@ -233,18 +232,18 @@ def _owner(call: Call, spec: PipelineSpec) -> Person | None:
 
 async def create(call: Call) -> Response:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
-    body = await call.place_new_row(await call.decode_body(PipelineBody))
+    body = await call.resolve_new_namespace(await call.decode_body(PipelineBody))
     spec = _build_spec(call, body, body.namespace)
     if spec.stack_config is not None and short(body.name) != body.namespace:
         raise InvalidRequest(f"namespace: expected {short(body.name)!r}: with stack_config, it is the stack's name")
     if spec.stack_config is not None:
-        spec = replace(spec, stack_config=keep_variables(call, body.namespace, spec.stack_config))
+        spec = replace(spec, stack_config=add_existing_variables(call, body.namespace, spec.stack_config))
     row = Pipeline(
         name=body.name,
         namespace=body.namespace,
         spec=spec,
-        author_rights=_author_permissions(call),
-        owner=_owner(call, spec),
+        author_rights=_get_author_permission_level(call),
+        owner=_get_stack_pipeline_owner(call, spec),
     )
     await _save(call, row.namespace, CreatePipeline(row), spec)
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
@@ -264,14 +263,19 @@ async def update(call: Call) -> Response:
     body = await call.decode_body(PipelineBody, answer=PipelineDetail)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
-    if call.writes_record and has_one_store(call):
+    if call.writes_record and has_unified_variable_store(call):
         await call.propose(_plan_variables_update(call, known, body))
     else:
         spec = _build_spec(call, body, known.namespace)
         _authorise_edit(call, known)
-        command = UpdatePipeline(known.name, spec, author_rights=_author_permissions(call), owner=_owner(call, spec))
+        command = UpdatePipeline(
+            known.name,
+            spec,
+            author_rights=_get_author_permission_level(call),
+            owner=_get_stack_pipeline_owner(call, spec),
+        )
         await _save(call, known.namespace, command, spec)
-    warnings = [stop] if (stop := explain_stop(call.state, "pipeline", known.name, call.now_s)) else []
+    warnings = [stop] if (stop := explain_stopped_delegate(call.state, "pipeline", known.name, call.now_s)) else []
     return Response(Message(id=short(known.name), message="Pipeline updated successfully", warnings=warnings))
 
 
@@ -285,8 +289,8 @@ def _plan_variables_update(call: Call, known: Pipeline, body: PipelineBody) -> U
     call.depend_on("pipelines", known.name)
     config = replace(known.spec.stack_config, **asdict(get_git_variables(body.stack_config)))
     spec = replace(known.spec, stack_config=config)
-    refuse_problems(spec.problems())
-    return UpdatePipeline(known.name, spec, author_rights=_author_permissions(call), only_variables=True)
+    raise_for_problems(spec.problems())
+    return UpdatePipeline(known.name, spec, author_rights=_get_author_permission_level(call), only_variables=True)
 
 
 def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
@@ -303,7 +307,7 @@ def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
         if is_lent and not call.identity.reach(need).holds(pipeline.namespace):
             raise PermissionDenied(
                 f"stack {pipeline.namespace!r} is deployed with permission {need.permission} of {owner.username},"
-                f" which you lack; {advise_adoption(call.state, pipeline)}"
+                f" which you lack; {format_ownership_hint(call.state, pipeline)}"
             )
 
 
@@ -321,7 +325,7 @@ async def delete(call: Call) -> Response:
 async def trigger(call: Call) -> Response:
     """Start a run with the newest commit of the branch, or the highest tag if the pipeline builds tags."""
     name, tag = call.path["id"], (await call.decode_body(TriggerBody)).tag if await call.has_body() else ""
-    if tag and not is_ref(tag):
+    if tag and not is_valid_git_ref(tag):
         raise InvalidRequest(f"tag: expected the name of a tag, got {tag[:200]!r}")
     return _make_trigger_response(name, await call.propose(TriggerPipeline(name, tag)))
 
@@ -342,12 +346,12 @@ async def list_pipeline_runs(call: Call) -> Response:
     """List the runs of a pipeline, newest first."""
     pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
     state = call.state
-    return await call.paginate(runs_of(state, pipeline.name)[::-1], lambda run: pipeline_run_item(state, run))
+    return await call.paginate(runs_of(state, pipeline.name)[::-1], lambda run: make_pipeline_run_item(state, run))
 
 
 async def get_pipeline_run(call: Call) -> Response:
     """Get a run of a pipeline."""
-    return Response(pipeline_run_item(call.state, _require_run(call)))
+    return Response(make_pipeline_run_item(call.state, _require_run(call)))
 
 
 async def cancel_pipeline_run(call: Call) -> Response:
@@ -416,8 +420,8 @@ async def receive_push(call: Call) -> Response:
         raise InvalidRequest(f"expected the event of a push: {error}") from None
     if push is None:
         return Response(PushAnswer(None, "Ignored: no push of a commit or a tag"), status=202)
-    reason = await trio.to_thread.run_sync(push.find_obstacle, pipeline)
-    if reason and await _may_ignore(call, pipeline, push):
+    reason = await trio.to_thread.run_sync(push.explain_not_triggering, pipeline)
+    if reason and await _may_ignore_push(call, pipeline, push):
         return Response(PushAnswer(None, f"Ignored: {reason}"), status=202)
     before = push.before if call.state.feature_level >= ORDERED_PUSHES else None
     command = PushToPipeline(pipeline.name, push_hooks.get_delivery_id(call.headers), push.commit, before)
@@ -429,14 +433,14 @@ async def receive_push(call: Call) -> Response:
     return Response(PushAnswer(outcome.run_id, "Pipeline triggered successfully"), status=202)
 
 
-async def _may_ignore(call: Call, pipeline: Pipeline, push: push_hooks.Push) -> bool:
+async def _may_ignore_push(call: Call, pipeline: Pipeline, push: push_hooks.Push) -> bool:
     """Return whether a push that matches none of the pipeline's triggers can be ignored for now.
 
     A force push may have dropped files that the pipeline has built. Finding out requires reading the repository, and
     git servers wait only seconds for a webhook response. So a node is asked to compare the commits afterwards, and
     starts a run if they differ.
     """
-    if not (push.may_drop_files(pipeline) and is_commit_id(pipeline.newest)):
+    if not (push.may_drop_watched_changes(pipeline) and is_commit_id(pipeline.newest)):
         return True
     node_id = choose_poller(call.state, pipeline)
     if not node_id:

@@ -6,12 +6,12 @@ from api.dispatch.call import Call
 from api.http.errors import NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.route import Route
 from api.views.preview import PreviewItem, describe_preview
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import EndPreview, RecordPullRequest
-from consensus.model.preview import Preview, PullRequest, name_preview
+from consensus.model.preview import Preview, PullRequest, make_preview_id
 from consensus.outcomes import Refusal, RunStarted
 from consensus.queries.stacks import previews
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
@@ -19,7 +19,7 @@ from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 async def handle_pull_request_event(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:
     """Record a pull request event. Return the ID of the run it started, if any, and a message for the git server."""
-    name = name_preview(stack, request.number)
+    name = make_preview_id(stack, request.number)
     # This node's state may be stale, so propose even an event that looks irrelevant, and let the state machine decide.
     outcome = (await call.deps.proposer.propose(RecordPullRequest(stack, request))).outcome
     if isinstance(outcome, Refusal):
@@ -32,7 +32,7 @@ async def handle_pull_request_event(call: Call, stack: str, request: PullRequest
     return None, f"Preview {name} is {row.status}{row.message and f': {row.message}'}"
 
 
-def _list_visible(call: Call) -> list[Preview]:
+def _list_visible_previews(call: Call) -> list[Preview]:
     """Return the previews of the stack named in the request path.
 
     Raises NotFound if the stack does not exist or the user may not see it.
@@ -40,7 +40,7 @@ def _list_visible(call: Call) -> list[Preview]:
     stack = call.path["stack_name"]
     found = previews.list_previews(call.state, stack)
     exists = found or find_stack_pipeline(call.state, stack) is not None
-    if not (exists and call.identity.reach(get_read_need("apps")).holds(stack)):
+    if not (exists and call.identity.reach(get_read_permission("apps")).holds(stack)):
         raise NotFound(f"there is no stack {stack!r} that follows a repository")
     return found
 
@@ -48,13 +48,13 @@ def _list_visible(call: Call) -> list[Preview]:
 async def list_previews(call: Call) -> Response:
     """List the preview environments of a stack's pull requests, newest first. Ended previews are listed for 30 days."""
     state = call.state
-    return await call.paginate(_list_visible(call), lambda row: describe_preview(state, row))
+    return await call.paginate(_list_visible_previews(call), lambda row: describe_preview(state, row))
 
 
 async def end_preview(call: Call) -> Response:
     """End a preview environment, and delete its objects and data. The pull request's next commit recreates it."""
     stack, number = call.path["stack_name"], call.path["number"]
-    row = next((row for row in _list_visible(call) if str(row.request.number) == number), None)
+    row = next((row for row in _list_visible_previews(call) if str(row.request.number) == number), None)
     call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
     if row is None:
         raise NotFound(f"stack {stack!r} has no preview of request {number!r}")

@@ -30,7 +30,7 @@ class PriorityClassItem(Struct, frozen=True):
     built_in: bool
 
 
-def class_item(known: PriorityClass) -> PriorityClassItem:
+def make_priority_class_item(known: PriorityClass) -> PriorityClassItem:
     return PriorityClassItem(known.name, known.value, known.description, known.name in BUILT_IN)
 
 
@@ -45,7 +45,7 @@ PRIORITY_CLASS = ResourceType(
     permission="cluster:read",
     has=lambda state, key: key in state.map_priority_classes(),
     order=lambda state: [known.name for known in list_classes_by_value(state)],
-    item=lambda context, key: class_item(BUILT_IN.get(key) or context.state.priority_classes[key]),
+    item=lambda context, key: make_priority_class_item(BUILT_IN.get(key) or context.state.priority_classes[key]),
     listing=Listing("priority_classes", PriorityClassItem),
 )
 

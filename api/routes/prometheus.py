@@ -7,30 +7,30 @@ from typing import Any
 import msgspec
 
 from api.containers import scraping
-from api.containers.discovery import find_targets, locate_metrics, wants_scraping
+from api.containers.discovery import find_targets, get_metrics_port_and_path, wants_scraping
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
-from api.http.responses import Raw
+from api.http.responses import RawResponse
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.containers import find_placed
+from api.routes.containers import require_placed_task
 from consensus.authorization.access import Access
 
 
-async def list_targets(call: Call) -> Raw:
+async def list_targets(call: Call) -> RawResponse:
     """List the nodes and containers that expose metrics, in the format of Prometheus' `http_sd_configs`."""
     found = list(find_targets(call.state, call.deps.settings.scheme))
-    return Raw(msgspec.json.encode(found), "application/json")
+    return RawResponse(msgspec.json.encode(found), "application/json")
 
 
-async def get_container_metrics(call: Call) -> Raw:
+async def get_container_metrics(call: Call) -> RawResponse:
     """Get the metrics of a container whose app has the label `prometheus.io/scrape: "true"`."""
-    task = find_placed(call)
+    task = require_placed_task(call)
     spec = call.state.resolve_spec(task)
     if not wants_scraping(spec):
         raise NotFound(f'app {task.app!r} lacks the label prometheus.io/scrape: "true"')
     try:
-        port, path = locate_metrics(spec)
+        port, path = get_metrics_port_and_path(spec)
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
     return await scraping.fetch_page(call.deps.containers.connect(task, port), path, call.headers.get("accept", "*/*"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.containers.upgrades import find_running_upgrade
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, NotFound, translate_refusal
 from api.http.responses import Response
 from api.interfaces.reboots import CHECK_REBOOT
@@ -12,14 +12,14 @@ from api.views.node import VIEW_CONTAINERS
 from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state
 from consensus.authorization.access import Access
 from consensus.commands import BeginReboot, CancelReboot
-from consensus.log.features import get_first_level
+from consensus.log.features import get_introducing_level
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import duration_s
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.nodes.reboots import find_running_reboot
 
 
-def _choose_nodes(call: Call, body: RebootBody) -> list[str]:
+def _choose_nodes_to_reboot(call: Call, body: RebootBody) -> list[str]:
     for node_id in body.nodes:
         if node_id not in call.state.nodes:
             raise NotFound(f"nodes: there is no node {node_id[:80]!r}")
@@ -33,10 +33,10 @@ async def reboot_nodes(call: Call) -> Response:
     If the reboot is rejected, the error lists all the reasons.
     """
     body = await call.decode_body(RebootBody)
-    refuse_problems(body.problems())
-    if call.state.feature_level < (level := get_first_level(BeginReboot)):
-        raise translate_refusal(refuse_level(call.state.feature_level, level))
-    node_ids = _choose_nodes(call, body)
+    raise_for_problems(body.problems())
+    if call.state.feature_level < (level := get_introducing_level(BeginReboot)):
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
+    node_ids = _choose_nodes_to_reboot(call, body)
     order = BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout))
     if call.is_repeated and not body.dry_run and (run := find_running_reboot(call.state)) is not None:
         # This is a retry, and the checks would object to the reboot that the first attempt started. The state machine

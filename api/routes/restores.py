@@ -9,28 +9,28 @@ from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
 from api.deploy_engine.execution import DeployedObject, describe_object
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.route import Route
 from api.restores import host_paths, submission
 from api.restores.deploys import skip_migrations
 from api.restores.images import replace_images
 from api.restores.swap import SwapPlan
-from api.routes.backup_policy import read_target
+from api.routes.backup_policy import parse_backup_target
 from api.views.backup import S3Body
-from api.views.restore import RestoreDetail, view_restore
+from api.views.restore import RestoreDetail, make_restore_detail
 from consensus.authorization.access import CHANGE_NODES, Access
 from consensus.commands import AdvanceRestore, ReleaseRestore
 from consensus.model.backup import DirectoryTarget
-from consensus.model.backup_selection import HostPathChoices, list_choice_problems, split_choice
+from consensus.model.backup_selection import HostPathChoices, list_host_path_problems, split_node_and_path
 from consensus.model.namespace import NAME_PATTERN
-from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, find_time_limit
+from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, parse_selector_cutoff
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
 from consensus.queries.backups import restores
-from consensus.queries.backups.stack_backups import NO_POLICY, is_covered
+from consensus.queries.backups.stack_backups import NO_POLICY, is_covered_by_policy
 from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
@@ -115,10 +115,10 @@ async def restore_stack(call: Call) -> Response:
     The stack does not have to exist. If it does, it keeps serving while the data is fetched. It is then stopped,
     replaced atomically, and started.
     """
-    stack = _read_visible_stack(call)
+    stack = _require_visible_stack_name(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
     check_point(body.point)
-    refuse_problems(("host_paths", text) for text in list_choice_problems(body.host_paths))
+    raise_for_problems(("host_paths", text) for text in list_host_path_problems(body.host_paths))
     if body.only_host_paths and not body.host_paths:
         raise InvalidRequest("only_host_paths: expected `host_paths` too")
     if body.repository is None and call.state.backup_policy is None:
@@ -127,25 +127,27 @@ async def restore_stack(call: Call) -> Response:
     if body.host_paths:
         host_paths.authorise_host_paths(call, "host_paths")
     access = None if body.repository is None else await _unlock_repository(call, body.repository)
-    needed = [split_choice(each)[1] for each in body.host_paths if body.only_host_paths]
-    found = await submission.read_point(call, stack, body.point, access, salvages=body.salvage, host_paths=needed)
-    paths = host_paths.plan_paths(call.state, found.point, found.contents, body.host_paths)
-    warnings = tuple(host_paths.warn_about_paths(call.state, found.point, paths))
+    needed = [split_node_and_path(each)[1] for each in body.host_paths if body.only_host_paths]
+    found = await submission.load_recovery_point(
+        call, stack, body.point, access, salvages=body.salvage, host_paths=needed
+    )
+    paths = host_paths.plan_host_path_restores(call.state, found.point, found.contents, body.host_paths)
+    warnings = tuple(host_paths.warn_about_host_paths(call.state, found.point, paths))
     if body.only_host_paths:
         if body.images or body.pull:
             raise InvalidRequest("images, pull: expected neither with only_host_paths, which changes no service")
-        if not is_covered(call.state, stack):
+        if not is_covered_by_policy(call.state, stack):
             raise Conflict(f"only_host_paths: there is no stack {stack!r}; restore it together with its host paths")
-        author = submission.name_author(call)
+        author = submission.make_restore_author(call)
         row = Restore(
             stack=stack, author=author, source=found.source, paths=paths, has_only_paths=True, warnings=warnings
         )
-        return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
+        return make_restore_response(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
     if body.images or body.pull:
         found = await replace_images(call, found, body.images, pull=body.pull)
-    volumes = submission.add_latest_commits(call.state, found) if body.point is None else found.volumes
+    volumes = submission.enable_wal_replay_for_lost(call.state, found) if body.point is None else found.volumes
     volumes = host_paths.keep_excluded(call.state, found.point, volumes)
     row = submission.make_restore(
         call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings
@@ -154,7 +156,7 @@ async def restore_stack(call: Call) -> Response:
     if body.skip_migrations:
         row = skip_migrations(row, found.contents)
     stored = {each.name for each in found.point.engine_images}
-    return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run, stored=stored))
+    return make_restore_response(call, *await submission.begin_restore(call, row, dry_run=body.dry_run, stored=stored))
 
 
 async def undo_stack_restore(call: Call) -> Response:
@@ -162,25 +164,25 @@ async def undo_stack_restore(call: Call) -> Response:
 
     An undo is itself a restore, which the next undo reverses.
     """
-    stack = _read_visible_stack(call)
+    stack = _require_visible_stack_name(call)
     body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
     state = call.state
     if (newest := restores.find_newest_restore(state, stack)) is None:
         raise NotFound(f"stack {stack!r} has no restore to undo")
     submission.authorise_restore(call, stack)
-    is_open, row = not newest.status.is_final, restores.find_undoable(state, stack)
+    is_open, row = not newest.status.is_final, restores.find_undoable_restore(state, stack)
     obstacle = "its previous state is no longer kept" if row is None else restores.explain_no_undo(state, row)
     if body.number not in (None, (newest if is_open else row or newest).number):
         raise Conflict(f"number: restore {body.number} is not the last one that has changed stack {stack!r}")
     if row is not None and not obstacle and (row is newest or not is_open):
-        if body.number is None and (later := _find_later_attempt(state, row)) is not None:
+        if body.number is None and (later := _find_later_no_op_restore(state, row)) is not None:
             raise Conflict(
                 f"restore {later.number} of stack {stack!r} has changed nothing, so there is nothing to undo. To return"
                 f" to the state before the earlier restore {row.number}, and lose the deploys and writes since, run"
                 f" `hivemind backup undo {stack} --number {row.number}`"
             )
-        undo = restores.make_undo(state, row, submission.name_author(call))
-        return describe_restore(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
+        undo = restores.make_undo_restore(state, row, submission.make_restore_author(call))
+        return make_restore_response(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
     if not (is_open or newest.lacks_data):
         raise Conflict(f"the restore of stack {stack!r} cannot be undone: {obstacle}")
     cancel = AdvanceRestore(
@@ -188,12 +190,12 @@ async def undo_stack_restore(call: Call) -> Response:
     )
     if not body.dry_run:
         await call.propose(cancel if is_open else ReleaseRestore(newest.id, starts=True))
-    return describe_restore(
+    return make_restore_response(
         call, call.state.restores.get(newest.id, newest), SwapPlan([], []), "cancel" if is_open else "release"
     )
 
 
-def _find_later_attempt(state: State, row: Restore) -> Restore | None:
+def _find_later_no_op_restore(state: State, row: Restore) -> Restore | None:
     """Return the newest restore after `row` that changed nothing, if there is one.
 
     The user may mean to undo that restore, so the undo must not silently revert the earlier `row` instead.
@@ -205,23 +207,23 @@ def _find_later_attempt(state: State, row: Restore) -> Restore | None:
 async def list_stack_restores(call: Call) -> Response:
     """List the retained restores of a stack, newest first."""
     state = call.state
-    rows = restores.list_restores(state, _read_visible_stack(call))
-    return await call.paginate(rows[::-1], lambda row: view_restore(state, row))
+    rows = restores.list_restores(state, _require_visible_stack_name(call))
+    return await call.paginate(rows[::-1], lambda row: make_restore_detail(state, row))
 
 
 async def get_stack_restore(call: Call) -> Response:
     """Get a restore of a stack, with its progress or its result."""
-    stack, number = _read_visible_stack(call), call.path["number"]
+    stack, number = _require_visible_stack_name(call), call.path["number"]
     if not re.fullmatch(r"[0-9]{1,18}", number):
         raise InvalidRequest(f"number: expected the number of a restore, got {number[:40]!r}")
     if (row := call.state.restores.get(make_restore_id(stack, int(number)))) is None:
         raise NotFound(f"stack {stack!r} has no restore {number}")
-    return Response(view_restore(call.state, row))
+    return Response(make_restore_detail(call.state, row))
 
 
 def check_point(point: str | None) -> None:
     try:
-        find_time_limit(point)
+        parse_selector_cutoff(point)
     except NoSuchPoint as error:
         raise InvalidRequest(f"point: {error}") from None
 
@@ -232,8 +234,8 @@ def read_stack_name(call: Call) -> str:
     return stack
 
 
-def _read_visible_stack(call: Call) -> str:
-    if not call.identity.reach(get_read_need("apps")).holds(stack := read_stack_name(call)):
+def _require_visible_stack_name(call: Call) -> str:
+    if not call.identity.reach(get_read_permission("apps")).holds(stack := read_stack_name(call)):
         raise NotFound(f"there is no stack {stack!r}")
     return stack
 
@@ -245,7 +247,7 @@ async def _unlock_repository(call: Call, given: RestoreRepository) -> Repository
     and cloud credentials.
     """
     call.identity.authorise_in(CHANGE_NODES, None)
-    target, secret = read_target(call, given.target, "repository.target")
+    target, secret = parse_backup_target(call, given.target, "repository.target")
     try:
         with fail_fast():
             repository = await Repository.unlock(open_location(target, secret), given.passphrase)
@@ -258,9 +260,9 @@ async def _unlock_repository(call: Call, given: RestoreRepository) -> Repository
     return RepositoryAccess(target=target, key_sealed=call.deps.seal(repository.key))
 
 
-def describe_restore(call: Call, row: Restore, plan: SwapPlan, action: Action = "restore") -> Response:
+def make_restore_response(call: Call, row: Restore, plan: SwapPlan, action: Action = "restore") -> Response:
     changes = [describe_object(each) for each in plan.changes]
-    return Response(RestoreStarted(**asdict(view_restore(call.state, row)), action=action, changes=changes))
+    return Response(RestoreStarted(**asdict(make_restore_detail(call.state, row)), action=action, changes=changes))
 
 
 _PATH = "/stacks/{stack_name}/restores"

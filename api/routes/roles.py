@@ -6,8 +6,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.admission.host_access.privileged_containers import explain_engines
-from api.dispatch.call import Call, refuse_problems
+from api.admission.host_access.privileged_containers import explain_process_engine_limits
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
@@ -61,7 +61,7 @@ class RoleItem(Struct, frozen=True, kw_only=True):
     created_at: str | None
 
 
-def role_item(state: State, name: str) -> RoleItem:
+def make_role_item(state: State, name: str) -> RoleItem:
     """Return the API representation of a custom or built-in role. Raises KeyError if there is no such role."""
     if (role := state.roles.get(name)) is None:
         return RoleItem(name=name, description=_BUILT_IN[name], built_in=True, permissions=[], created_at=None)
@@ -74,7 +74,7 @@ def role_item(state: State, name: str) -> RoleItem:
     )
 
 
-def _problems(permissions: list[Permission]) -> list[tuple[str, str]]:
+def _list_permission_problems(permissions: list[Permission]) -> list[tuple[str, str]]:
     problems = []
     for i, permission in enumerate(permissions):
         if permission.verb not in (ANY, *VERBS):
@@ -93,45 +93,48 @@ ROLE = ResourceType(
     permission="roles:read",
     has=lambda state, key: key in state.roles or key in _BUILT_IN,
     order=lambda state: [*_BUILT_IN, *sorted(state.roles)],
-    item=lambda context, key: role_item(context.state, key),
+    item=lambda context, key: make_role_item(context.state, key),
     listing=Listing("roles", RoleItem),
     access=Access.ADMIN,
 )
 
 
-def _process_engine_warning(call: Call, role: OwnRole) -> str:
+def _warn_about_process_engine(call: Call, role: OwnRole) -> str:
     """Return a warning to append to the response message, or an empty string.
 
     The warning applies to a role whose write access is limited to specific namespaces, if nodes use the process engine,
     which runs apps as plain processes instead of containers.
     """
     scopes = (resolve_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
-    note = explain_engines(call.state, {namespace for scope in scopes for namespace in scope or ()})
+    note = explain_process_engine_limits(call.state, {namespace for scope in scopes for namespace in scope or ()})
     return f". {note}" if note else ""
 
 
 async def create_role(call: Call) -> Response:
     """Create a role."""
     body = await call.decode_body(RoleBody)
-    refuse_problems(_problems(body.permissions))
+    raise_for_problems(_list_permission_problems(body.permissions))
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
-    delegation.require_permissions(call, grants.of_permissions(call.state, body.permissions), what=f"role {body.name}")
+    delegation.require_permissions(
+        call, grants.make_custom_role_grant(call.state, body.permissions), what=f"role {body.name}"
+    )
     await call.propose(CreateRole(role=role))
     return Response(
-        Message(name=body.name, message=f"Role created successfully{_process_engine_warning(call, role)}"), status=201
+        Message(name=body.name, message=f"Role created successfully{_warn_about_process_engine(call, role)}"),
+        status=201,
     )
 
 
 async def update_role(call: Call) -> Response:
     """Replace the permissions and the description of a role."""
     name, body = call.path["role_name"], await call.decode_body(RoleUpdate, answer=RoleItem)
-    refuse_problems(_problems(body.permissions))
+    raise_for_problems(_list_permission_problems(body.permissions))
     role = OwnRole(name=name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     if name in call.state.roles:
-        delegation.require_permissions(call, grants.of_roles(call.state, [name]), what=f"role {name}")
-    delegation.authorise_grant(call, grants.of_permissions(call.state, body.permissions), what=f"role {name}")
+        delegation.require_permissions(call, grants.compute_roles_grant(call.state, [name]), what=f"role {name}")
+    delegation.authorise_grant(call, grants.make_custom_role_grant(call.state, body.permissions), what=f"role {name}")
     await call.propose(UpdateRole(role=role))
-    return Response(Message(name=name, message=f"Role updated successfully{_process_engine_warning(call, role)}"))
+    return Response(Message(name=name, message=f"Role updated successfully{_warn_about_process_engine(call, role)}"))
 
 
 async def delete_role(call: Call) -> Response:

@@ -19,7 +19,7 @@ from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.model.http_route import HttpRoute, wildcard_of
 from consensus.store.state import State
-from runtime.proxy.login_tokens import Ticket, derive_key, identify_route, make_return_url, read_ticket
+from runtime.proxy.login_tokens import Ticket, compute_route_id, derive_key, make_return_url, verify_ticket
 
 
 class RouteLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -43,10 +43,10 @@ class AppLoginAnswer(Struct, frozen=True, kw_only=True):
     url: str
 
 
-def _find_route(state: State, ticket: Ticket) -> HttpRoute | None:
+def _find_route_for_ticket(state: State, ticket: Ticket) -> HttpRoute | None:
     apps = (name for domain in (ticket.host, wildcard_of(ticket.host)) for name in state.apps_by_domain.get(domain, ()))
     routes = (route for name in apps for route in state.apps[name].spec.routes if route.login_groups)
-    return next((route for route in routes if identify_route(route) == ticket.route_id), None)
+    return next((route for route in routes if compute_route_id(route) == ticket.route_id), None)
 
 
 async def create_route_login(call: Call) -> Response:
@@ -54,7 +54,7 @@ async def create_route_login(call: Call) -> Response:
     body, identity = await call.decode_body(RouteLoginBody), call.identity
     state, key = call.state, derive_key(call.deps.token_key())
     try:
-        ticket = read_ticket(body.ticket, key=key, now_s=call.now_s)
+        ticket = verify_ticket(body.ticket, key=key, now_s=call.now_s)
     except ValueError as error:
         raise InvalidRequest(f"ticket: {error}; open the app's address again") from None
     user = state.users.get(identity.user_id)
@@ -62,7 +62,7 @@ async def create_route_login(call: Call) -> Response:
         raise PermissionDenied("this needs the token of a login, not a password or an API key")
     if user is None or identity.is_revoked(state):
         raise PermissionDenied("this login has ended; log in again")
-    route = _find_route(state, ticket)
+    route = _find_route_for_ticket(state, ticket)
     if route is None:
         raise NotFound(f"this address of {ticket.host} has no login any more; open it again")
     # Log only the host and the route's path, because the rest of the URL may contain the app's secrets.

@@ -38,7 +38,7 @@ async def check_login_code(call: Call, user: User, code: str | None) -> str:
         raise CodeRequired("code: expected the code of your authenticator app, or a recovery code")
     try:
         proof = await verify_code(call, factor, code)
-        await _propose(call, user.id, UseCode(user.id, proof))
+        await _propose_without_identity(call, user.id, UseCode(user.id, proof))
     except PermissionDenied as error:
         refusal = AuthenticationFailed(error.message)
         call.services.journal.note(
@@ -65,14 +65,14 @@ async def verify_code(call: Call, factor: SecondFactor, code: str) -> Proof:
             "the cluster was restored without the key to your 2FA secret: use a recovery code, or ask an admin for"
             f" `hivemind totp reset {factor.user_id}`"
         ) from None
-    step = totp.find_step(secret, code, call.now_s)
+    step = totp.find_matching_time_step(secret, code, call.now_s)
     if step is None:
-        await _propose(call, factor.user_id, CountWrongCode(factor.user_id))
+        await _propose_without_identity(call, factor.user_id, CountWrongCode(factor.user_id))
         raise PermissionDenied("code: this one is wrong; if the next one fails too, check the clock of your device")
     return Proof(factor_id=factor.id, step=step)
 
 
-def raise_refusal(call: Call, user_id: str, outcome: AnyOutcome) -> None:
+def raise_if_code_refused(call: Call, user_id: str, outcome: AnyOutcome) -> None:
     """Raise the matching API error if `outcome` says that a command with a 2FA code was rejected."""
     if outcome == LOCKED:
         factor = call.state.second_factors.get(user_id)
@@ -81,11 +81,11 @@ def raise_refusal(call: Call, user_id: str, outcome: AnyOutcome) -> None:
         raise translate_refusal(outcome)
 
 
-async def _propose(call: Call, user_id: str, command: AnyCommand) -> None:
+async def _propose_without_identity(call: Call, user_id: str, command: AnyCommand) -> None:
     """Propose a command without attaching the request's identity or Idempotency-Key.
 
     A login has no identity yet, and reusing an Idempotency-Key must not stop a wrong guess from being counted.
     """
     await call.confirm()
     committed = await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)
-    raise_refusal(call, user_id, committed.outcome)
+    raise_if_code_refused(call, user_id, committed.outcome)

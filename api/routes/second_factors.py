@@ -16,15 +16,15 @@ from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
-from api.routes.auth import repeatable_seed
-from api.routes.second_factor_checks import Code, raise_refusal, verify_code
+from api.routes.auth import derive_idempotent_seed
+from api.routes.second_factor_checks import Code, raise_if_code_refused, verify_code
 from api.routes.users import check_own_password
 from consensus.authorization import grants
 from consensus.authorization.access import Access
 from consensus.commands import BeginSecondFactor, ConfirmSecondFactor, RemoveSecondFactor, ReplaceRecoveryCodes
-from consensus.log.features import get_first_level
+from consensus.log.features import get_introducing_level
 from consensus.model.second_factor import Proof, SecondFactor
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.security.two_factor import find_second_factor
 
 _SHOWN_ONCE = "an earlier request with this Idempotency-Key got the response, which is shown only once"
@@ -71,13 +71,13 @@ class RecoveryCodes(Struct, frozen=True, kw_only=True):
 async def begin_totp(call: Call) -> Response:
     """Create your TOTP secret for two-factor authentication. It takes effect once you confirm it."""
     body, user_id = await call.decode_body(TotpBody), call.identity.user_id
-    if call.state.feature_level < (level := get_first_level(BeginSecondFactor)):
-        raise translate_refusal(refuse_level(call.state.feature_level, level))
+    if call.state.feature_level < (level := get_introducing_level(BeginSecondFactor)):
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
     user = call.state.users.get(user_id)
     if user is not None and not user.password_hash:
         raise Conflict("you log in at a provider, so set up two-factor authentication there")
     await check_own_password(call, body.password, field="password")
-    secret = (repeatable_seed(call, "totp") or secrets.token_bytes(totp.SECRET_BYTES))[: totp.SECRET_BYTES]
+    secret = (derive_idempotent_seed(call, "totp") or secrets.token_bytes(totp.SECRET_BYTES))[: totp.SECRET_BYTES]
     factor_id = hashlib.sha256(secret).hexdigest()[:16]
     await call.propose(BeginSecondFactor(user_id, factor_id, call.deps.seal(secret)))
     stored = call.state.second_factors.get(user_id)
@@ -86,7 +86,7 @@ async def begin_totp(call: Call) -> Response:
     # Authenticator apps overwrite an entry with the same name, so include the cluster ID to keep the admins of two
     # clusters apart.
     cluster_id = "" if call.state.cluster is None else call.state.cluster.id
-    url = totp.format_url(secret, account=f"{call.identity.username}@{cluster_id[:8]}", issuer="Hivemind")
+    url = totp.format_otpauth_url(secret, account=f"{call.identity.username}@{cluster_id[:8]}", issuer="Hivemind")
     return Response(TotpSecret(otpauth_url=url, secret=base64.b32encode(secret).decode()))
 
 
@@ -102,8 +102,10 @@ async def confirm_totp(call: Call) -> Response:
     proof, codes = await _verify_code_and_audit(call, factor, body.code), _make_recovery_codes(call, factor.id)
     hashes = tuple(map(totp.hash_recovery_code, codes))
     command = ConfirmSecondFactor(identity.user_id, proof, hashes, identity.token_id or "")
-    raise_refusal(call, identity.user_id, await call.submit(command))
-    return _show_recovery_codes(call, codes, "Two-factor authentication is on, and your other sessions have ended")
+    raise_if_code_refused(call, identity.user_id, await call.submit(command))
+    return _make_recovery_codes_response(
+        call, codes, "Two-factor authentication is on, and your other sessions have ended"
+    )
 
 
 async def replace_recovery_codes(call: Call) -> Response:
@@ -111,14 +113,14 @@ async def replace_recovery_codes(call: Call) -> Response:
     proof, user_id = await _verify_both_factors(call), call.identity.user_id
     codes = _make_recovery_codes(call, proof.factor_id)
     command = ReplaceRecoveryCodes(user_id, proof, tuple(map(totp.hash_recovery_code, codes)))
-    raise_refusal(call, user_id, await call.submit(command))
-    return _show_recovery_codes(call, codes, "Your earlier recovery codes no longer work")
+    raise_if_code_refused(call, user_id, await call.submit(command))
+    return _make_recovery_codes_response(call, codes, "Your earlier recovery codes no longer work")
 
 
 async def disable_totp(call: Call) -> Response:
     """Disable two-factor authentication. All your sessions end."""
     proof, user_id = await _verify_both_factors(call), call.identity.user_id
-    raise_refusal(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
+    raise_if_code_refused(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
     return Response(Message(id=user_id, message="Two-factor authentication is off; log in again"))
 
 
@@ -127,7 +129,7 @@ async def reset_totp(call: Call) -> Response:
     user = call.require_row(call.state.users, "user_id", "user")
     if user.id == call.identity.user_id:
         raise Conflict("turning off your own 2FA needs your password and a code: `hivemind totp disable`")
-    delegation.require_permissions(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_permissions(call, grants.compute_user_grant(call.state, user), what=f"user {user.username}")
     delegation.require_non_expiring(call, "a login without two-factor authentication")
     await call.propose(RemoveSecondFactor(user.id))
     return Response(Message(id=user.id, message="Two-factor authentication reset; the user is logged out"))
@@ -161,7 +163,8 @@ async def _verify_code_and_audit(call: Call, factor: SecondFactor, code: str) ->
 def _make_recovery_codes(call: Call, factor_id: str) -> list[str]:
     """Generate recovery codes. A retry with the same Idempotency-Key gets the same codes.
 
-    `repeatable_seed` cannot be used here, because it depends on the credentials version, which confirming 2FA changes.
+    `derive_idempotent_seed` cannot be used here, because it depends on the credentials version, which confirming 2FA
+    changes.
     """
     key = call.idempotency_key
     if key is None:
@@ -171,7 +174,7 @@ def _make_recovery_codes(call: Call, factor_id: str) -> list[str]:
     return totp.derive_recovery_codes(hmac.digest(call.deps.token_key(), request, "sha256"))
 
 
-def _show_recovery_codes(call: Call, codes: list[str], message: str) -> Response:
+def _make_recovery_codes_response(call: Call, codes: list[str], message: str) -> Response:
     factor = find_second_factor(call.state, call.identity.user_id)
     if factor is None or factor.recovery_hashes != tuple(map(totp.hash_recovery_code, codes)):
         raise Conflict(_SHOWN_ONCE)

@@ -14,8 +14,8 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
-from api.admission.database_passwords import admit_password
-from api.admission.secret_references import admit_content
+from api.admission.database_passwords import check_database_password
+from api.admission.secret_references import check_content_references
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
@@ -26,9 +26,16 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.specs import data_body
-from api.specs.secret_values import has_value
+from api.specs.secret_values import secret_has_value
 from api.specs.stored_inputs import find_permissions_to_record
-from api.views.versions import SecretDetail, SecretItem, VersionItem, secret_detail, secret_item, version_items
+from api.views.versions import (
+    SecretDetail,
+    SecretItem,
+    VersionItem,
+    list_version_items,
+    make_secret_detail,
+    make_secret_item,
+)
 from consensus.authorization.access import Access
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, short
@@ -111,8 +118,8 @@ SECRET = ResourceType(
     plural="secrets",
     permission="secrets:read",
     table="secrets",
-    item=lambda context, key: secret_item(context.state, context.state.secrets[key]),
-    detail=lambda context, key: secret_detail(context.state, context.state.secrets[key]),
+    item=lambda context, key: make_secret_item(context.state, context.state.secrets[key]),
+    detail=lambda context, key: make_secret_detail(context.state, context.state.secrets[key]),
     listing=Listing("secrets", SecretItem),
     type=SecretDetail,
 )
@@ -120,14 +127,14 @@ SECRET = ResourceType(
 
 async def create(call: Call) -> Response:
     """Create a secret. Its value is encrypted before it is stored."""
-    body = await call.place_new_row(await call.decode_body(SecretBody))
+    body = await call.resolve_new_namespace(await call.decode_body(SecretBody))
     await _create_secret(call, body)
     return Response(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
 
 
 async def create_deploy_key(call: Call) -> Response:
     """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
-    body = await call.place_new_row(await call.decode_body(DeployKeyBody))
+    body = await call.resolve_new_namespace(await call.decode_body(DeployKeyBody))
     private, public = generate_key_pair(RANDOM.randbytes(32))
     await _create_secret(
         call, SecretBody(name=body.name, namespace=body.namespace, value=private.decode(), description="SSH deploy key")
@@ -197,11 +204,11 @@ async def update(call: Call) -> Response:
         # The state machine cannot compare encrypted values, and a value is encrypted for one version number.
         row = call.require_row(call.state.secrets, "secret_name", "secret")
         call.depend_on("secrets", row.name)
-        if has_value(call, row, value):
+        if secret_has_value(call, row, value):
             version, message = row.version, "The secret already has this value"
         else:
-            admit_content(call.state, "secrets", row.name, "value", value)
-            call.warnings += admit_password(call.state, row, value)
+            check_content_references(call.state, "secrets", row.name, "value", value)
+            call.warnings += check_database_password(call.state, row, value)
             version = row.version + 1
             sealed = await _encrypt_value(call, value, row.namespace, short(row.name), version)
             command = replace(command, version=version, value=sealed)
@@ -219,7 +226,7 @@ async def delete(call: Call) -> Response:
 async def list_secret_versions(call: Call) -> Response:
     """List the versions of a secret, newest first, without their values."""
     row = call.require_row(call.state.secrets, "secret_name", "secret")
-    return await call.paginate(version_items(call.state, "secrets", row), lambda item: item)
+    return await call.paginate(list_version_items(call.state, "secrets", row), lambda item: item)
 
 
 _SECRET = Subject("secrets", "secret_name")

@@ -6,13 +6,13 @@ from msgspec.structs import replace
 
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.resources.listing import Listing
-from api.views.security_policy import SecurityPolicyItem, security_policy_item
+from api.views.security_policy import SecurityPolicyItem, make_security_policy_item
 from consensus.commands import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
 from consensus.store.state import State
 
 
-def _all_policies(state: State) -> dict[str, SecurityPolicy]:
+def _map_policies_with_default(state: State) -> dict[str, SecurityPolicy]:
     return {DEFAULT: BUILT_IN, **state.image_policies}
 
 
@@ -32,9 +32,9 @@ SECURITY_POLICY = replace(
         path="/security/policies",
         listing=Listing("policies", SecurityPolicyItem),
     ),
-    has=lambda state, key: key in _all_policies(state),
-    order=lambda state: sorted(_all_policies(state)),
-    item=lambda context, key: security_policy_item(_all_policies(context.state)[key]),
+    has=lambda state, key: key in _map_policies_with_default(state),
+    order=lambda state: sorted(_map_policies_with_default(state)),
+    item=lambda context, key: make_security_policy_item(_map_policies_with_default(context.state)[key]),
 )
 ROUTES = make_crud_routes(SECURITY_POLICY, CreateSecurityPolicy, UpdateSecurityPolicy, DeleteSecurityPolicy)
 RESOURCE_TYPES = (SECURITY_POLICY,)

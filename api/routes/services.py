@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
@@ -16,7 +16,7 @@ from api.resources.listing import Listing
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.views.service import ServiceDetail, ServiceItem, service_detail, service_item
+from api.views.service import ServiceDetail, ServiceItem, make_service_detail, make_service_item
 from consensus.authorization.access import Access
 from consensus.commands import CreateService, DeleteService, UpdateService
 from consensus.model.namespace import DEFAULT, Name, Reference, short
@@ -44,8 +44,8 @@ SERVICE = ResourceType(
     plural="services",
     permission="services:read",
     table="services",
-    item=lambda context, key: service_item(context.state, context.state.services[key]),
-    detail=lambda context, key: service_detail(context.state, context.state.services[key]),
+    item=lambda context, key: make_service_item(context.state, context.state.services[key]),
+    detail=lambda context, key: make_service_detail(context.state, context.state.services[key]),
     listing=Listing("services", ServiceItem),
     type=ServiceDetail,
     hidden=frozenset({"apps"}),
@@ -54,8 +54,8 @@ SERVICE = ResourceType(
 
 async def create_service(call: Call) -> Response:
     """Create a service that belongs to no app."""
-    body = await call.place_new_row(await call.decode_body(CreateBody))
-    refuse_problems(_problems(body, Strategy.ROUND_ROBIN, _service_range(call)))
+    body = await call.resolve_new_namespace(await call.decode_body(CreateBody))
+    raise_for_problems(_list_service_problems(body, Strategy.ROUND_ROBIN, _get_service_ip_range(call)))
     await call.propose(CreateService(name=body.name, namespace=body.namespace, **body.given()))
     return Response(Message(name=body.name, message="Service created successfully"), status=201)
 
@@ -68,7 +68,7 @@ async def update_service(call: Call) -> Response:
         raise InvalidRequest(f"expected at least one of {', '.join(ServiceChange.__struct_fields__)}")
     service = call.state.services.get(name)
     strategy = Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
-    refuse_problems(_problems(body, strategy, _service_range(call)))
+    raise_for_problems(_list_service_problems(body, strategy, _get_service_ip_range(call)))
     await call.propose(UpdateService(name=name, **body.given()))
     return Response(Message(name=short(name), message="Service updated successfully"))
 
@@ -80,11 +80,11 @@ async def delete_service(call: Call) -> Response:
     return Response(Message(name=short(name), message="Service deleted successfully"))
 
 
-def _service_range(call: Call) -> str:
+def _get_service_ip_range(call: Call) -> str:
     return (Network() if call.state.cluster is None else call.state.cluster.network).service_range
 
 
-def _problems(change: ServiceChange, strategy: str, service_range: str) -> Iterator[tuple[str, str]]:
+def _list_service_problems(change: ServiceChange, strategy: str, service_range: str) -> Iterator[tuple[str, str]]:
     """Yield a (field, message) pair for each validation error in `change`.
 
     `strategy` is the service's current load balancing strategy.
@@ -100,10 +100,10 @@ def _problems(change: ServiceChange, strategy: str, service_range: str) -> Itera
             if endpoint.weight != 1:
                 yield f"endpoints[{i}].weight", ignored
     if change.health_check is not None:
-        yield from _health_check_problems(change.health_check)
+        yield from _list_health_check_problems(change.health_check)
 
 
-def _health_check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
+def _list_health_check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
     problems = []
     if check.protocol not in PROTOCOLS:
         problems.append(("health_check.protocol", f"expected {', '.join(PROTOCOLS)}, got {check.protocol!r}"))

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 
 from api.auth.oidc import flow as flows
 from api.auth.oidc import id_token
-from api.auth.oidc.provider import Providers
+from api.auth.oidc.provider import OidcClient
 from api.dispatch.call import Call
 from api.http.errors import ApiError, AuthenticationFailed, NotFound, PermissionDenied, Unavailable, translate_refusal
 from api.http.responses import Response
@@ -101,7 +101,7 @@ async def start_sign_on(call: Call) -> Response:
     """Start a single sign-on login."""
     body = await call.decode_body(SignOnStartBody)
     provider = _find_provider(call, body.provider)
-    metadata = await call.services.get_shared(Providers).discover(provider)
+    metadata = await call.services.get_shared(OidcClient).discover(provider)
     flow = flows.begin(provider, terminal_port=body.terminal_port, now_s=call.now_s)
     url = flows.format_authorization_url(metadata.authorization_endpoint, provider, flow, metadata.scopes_supported)
     return Response(SignOnFlow(authorization_url=url, state=flow.state, flow=flows.seal(flow, call.deps.token_key())))
@@ -113,10 +113,12 @@ async def finish_sign_on(call: Call) -> Response:
     provider = _find_provider(call, body.provider)
     name, login = f"@{provider.name}", f"provider:{provider.name}"
     try:
-        flow = _open_flow(call, provider, body)
-        claims = await call.services.get_shared(Providers).redeem(provider, flow, code=body.code, issuer=body.iss)
+        flow = _decrypt_and_check_flow(call, provider, body)
+        claims = await call.services.get_shared(OidcClient).exchange_code(
+            provider, flow, code=body.code, issuer=body.iss
+        )
         account = find_account(call.state, provider.issuer, claims["sub"])
-        name = id_token.read_name(claims, provider.username_claim) + name if account is None else account.user_id
+        name = id_token.read_username(claims, provider.username_claim) + name if account is None else account.user_id
         user = await _record_login(call, provider, flow, claims)
     except ApiError as error:
         call.services.journal.note(
@@ -146,7 +148,7 @@ def _find_provider(call: Call, name: str) -> LoginProvider:
     return provider
 
 
-def _open_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> flows.Flow:
+def _decrypt_and_check_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> flows.LoginFlow:
     """Decrypt the login flow and check that the provider's response belongs to it. Raises AuthenticationFailed."""
     flow = flows.unseal(body.flow, call.deps.token_keys(), now_s=call.now_s)
     if flow.issuer != provider.issuer:
@@ -158,7 +160,7 @@ def _open_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> f
     return flow
 
 
-async def _record_login(call: Call, provider: LoginProvider, flow: flows.Flow, claims: id_token.Claims) -> User:
+async def _record_login(call: Call, provider: LoginProvider, flow: flows.LoginFlow, claims: id_token.Claims) -> User:
     """Record the login, and return its user. Raises PermissionDenied if no mapping matches the person's groups."""
     groups = id_token.read_groups(claims, provider.groups_claim)
     mapped = tuple(sorted(groups & {mapping.provider_group for mapping in provider.mappings}))
@@ -168,7 +170,7 @@ async def _record_login(call: Call, provider: LoginProvider, flow: flows.Flow, c
         command = RecordProviderLogin(
             issuer=provider.issuer,
             subject=claims["sub"],
-            name=id_token.read_name(claims, provider.username_claim)[:200],
+            name=id_token.read_username(claims, provider.username_claim)[:200],
             provider_groups=mapped,
             credentials_version=(1 << 48) + secrets.randbits(48),
             flow_id=flow.state,

@@ -13,12 +13,12 @@ from consensus.authorization.access import CHANGE_NODES, VIEW_ENV
 
 async def get_stack_adoption(call: Call) -> Response:
     """Get the shared folders and the images of the compose project that the stack would adopt."""
-    from api.stacks.adoption.planner import describe_inputs
+    from api.stacks.adoption.planner import describe_adoption_inputs
 
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in(VIEW_ENV, name)
     services = call.query.words("services")
-    return Response(await describe_inputs(call, name, call.query.text("directory") or "", services))
+    return Response(await describe_adoption_inputs(call, name, call.query.text("directory") or "", services))
 
 
 ROUTES = (

@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from api.deploy_engine.execution import Deployed, dry_run_plan
-from api.deploy_engine.submission import Timeout, replanning
+from api.deploy_engine.submission import Timeout, retry_on_stack_change
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
@@ -14,8 +14,8 @@ from api.resources.listing import Listing
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
 from api.stacks.deploying import StackAnswer
-from api.stacks.rollbacks import deploy_rollback, prepare_rollback, prepare_rollback_to_deploy
-from api.views.stack_deploy import StackDeployDetail, StackDeployItem, deploy_detail, deploy_item
+from api.stacks.rollbacks import prepare_checkpoint_rollback, prepare_rollback_to_deploy, submit_rollback
+from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stack_deploy_detail, make_stack_deploy_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
@@ -33,20 +33,20 @@ async def list_stack_deploys(call: Call) -> Response:
     require_visible_apps(call)
     state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
     rows = list_deploys(state, call.path["stack_name"])[::-1]
-    return await call.paginate(rows, lambda row: deploy_item(state, row, now_s, watch_s))
+    return await call.paginate(rows, lambda row: make_stack_deploy_item(state, row, now_s, watch_s))
 
 
 async def get_stack_deploy(call: Call) -> Response:
     """Get a deploy of a stack, with the progress of its services or its result."""
-    return _describe(call, _require_deploy(call))
+    return _make_deploy_response(call, _require_deploy(call))
 
 
 async def cancel_stack_deploy(call: Call) -> Response:
     """Cancel a deploy in progress, which rolls the stack back. A running migration finishes first."""
     stack = _require_deploy(call).stack
     call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), stack)
-    await replanning(call, stack, lambda: _cancel(call))
-    return _describe(call, _require_deploy(call))
+    await retry_on_stack_change(call, stack, lambda: _cancel(call))
+    return _make_deploy_response(call, _require_deploy(call))
 
 
 async def redeploy_stack(call: Call) -> Response:
@@ -59,11 +59,11 @@ async def redeploy_stack(call: Call) -> Response:
     call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), stack)
 
     async def attempt() -> Deployed:
-        return await deploy_rollback(
+        return await submit_rollback(
             call, await prepare_rollback_to_deploy(call, _require_deploy(call)), body.timeout or 0.0
         )
 
-    done = await replanning(call, stack, attempt)
+    done = await retry_on_stack_change(call, stack, attempt)
     return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))
 
 
@@ -77,7 +77,7 @@ async def _cancel(call: Call) -> None:
     else:
         # The leader rolls back with the permissions of the deploy's author, so check that the caller may make the same
         # changes.
-        rollback = await prepare_rollback(call, known, [], row)
+        rollback = await prepare_checkpoint_rollback(call, known, [], row)
         call.is_recovery = True
         await dry_run_plan(call, rollback.plan.changes, applied=False)
     await call.propose(
@@ -101,9 +101,11 @@ def require_numbered_deploy(call: Call, stack: str, number: int) -> StackDeploy:
     return row
 
 
-def _describe(call: Call, row: StackDeploy) -> Response:
+def _make_deploy_response(call: Call, row: StackDeploy) -> Response:
     shows_logs = call.identity.reach(RequiredPermission(Access.VIEW, "logs:read")).holds(row.stack)
-    return Response(deploy_detail(call.state, row, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs))
+    return Response(
+        make_stack_deploy_detail(call.state, row, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs)
+    )
 
 
 ROUTES = (

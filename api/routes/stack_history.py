@@ -14,9 +14,9 @@ from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
-from api.views.stack_history import StackHistoryEntry, describe_entry, list_closing_lines, list_opening_lines
+from api.views.stack_history import StackHistoryEntry, describe_history_entry, list_closing_lines, list_opening_lines
 from consensus.authorization.access import Access, RequiredPermission
-from consensus.queries.stacks.stack_history import Entry, list_entries
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from runtime.container_access import NodeUnreachable
 from runtime.pipelines.logs import MAX_LOG_BYTES, READ_LOG, LogPart, LogRequest
 
@@ -48,20 +48,20 @@ async def list_stack_history(call: Call) -> Response:
     """List the retained deploys, failed builds, rollbacks and restores of a stack, newest first."""
     require_visible_apps(call)
     state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
-    entries = list_entries(state, call.path["stack_name"])[::-1]
-    return await call.paginate(entries, lambda entry: describe_entry(state, entry, now_s, watch_s))
+    entries = list_history_entries(state, call.path["stack_name"])[::-1]
+    return await call.paginate(entries, lambda entry: describe_history_entry(state, entry, now_s, watch_s))
 
 
 async def get_stack_history_entry(call: Call) -> Response:
     """Get an entry of a stack's history."""
-    return Response(describe_entry(call.state, _require_entry(call), call.now_s, call.deps.deploy_watch_s))
+    return Response(describe_history_entry(call.state, _require_entry(call), call.now_s, call.deps.deploy_watch_s))
 
 
 async def get_stack_history_log(call: Call) -> Response:
     """Get a chunk of a history entry's log, which covers the git clone, the build and the result."""
     entry = _require_entry(call)
     call.identity.authorise_in(RequiredPermission(Access.VIEW, "logs:read"), call.path["stack_name"])
-    item, run = describe_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
+    item, run = describe_history_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
     offset, has_ended = call.query.integer("offset", least=0) or 0, item.is_final and (run is None or run.status.ended)
     part = LogPart([], offset) if offset >= _OFFSET_AFTER_OPENING else await _read_run_log(call, entry, item, offset)
     if has_ended and not part.lines and offset < _OFFSET_AFTER_CLOSING:
@@ -71,7 +71,7 @@ async def get_stack_history_log(call: Call) -> Response:
     return Response(StackHistoryLog(part.lines, part.next_offset, has_ended, item.message, run.attempt if run else 0))
 
 
-async def _read_run_log(call: Call, entry: Entry, item: StackHistoryEntry, offset: int) -> LogPart:
+async def _read_run_log(call: Call, entry: HistoryEntry, item: StackHistoryEntry, offset: int) -> LogPart:
     """Return the next lines of the pipeline run's log.
 
     If the entry has no such log, or the log was lost with its node, return opening lines generated from the cluster
@@ -90,10 +90,10 @@ async def _read_run_log(call: Call, entry: Entry, item: StackHistoryEntry, offse
     return LogPart([*remarks, *list_opening_lines(entry, item)], _OFFSET_AFTER_OPENING)
 
 
-def _require_entry(call: Call) -> Entry:
+def _require_entry(call: Call) -> HistoryEntry:
     require_visible_apps(call)
     stack, wanted = call.path["stack_name"], call.path["entry"]
-    for entry in list_entries(call.state, stack):
+    for entry in list_history_entries(call.state, stack):
         if wanted == entry.number or (entry.run is not None and wanted == entry.run.id):
             return entry
     raise NotFound(f"stack {stack!r} has no entry {wanted[:40]!r}; `hivemind stack history {stack} --all` lists them")

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.stored.stored_files import load_files
 from api.http.responses import Response
@@ -20,11 +20,11 @@ from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.build_settings import BuildSettings
 from consensus.model.missing_database import URL_ENGINES
 from consensus.model.namespace import short
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.stack_build import StackBuild
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_deploys import find_settings_version
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 
 class StackVariablesAnswer(Struct, frozen=True):
@@ -72,7 +72,7 @@ async def update_stack_settings(call: Call) -> Response:
     """
     body = await call.decode_body(StackSettingsChange)
     name = parse_stack_name(call.path["stack_name"])
-    refuse_problems(body.problems())
+    raise_for_problems(body.problems())
     for need in (VIEW_ENV, RequiredPermission(Access.OPERATE, "apps:update")):
         call.identity.authorise_in(need, name)
     return Response(await change_settings(call, name, body))
@@ -84,9 +84,9 @@ async def get_stack_variables(call: Call) -> Response:
     if not call.identity.reach(VIEW_ENV).holds(name):
         require_visible_apps(call)
     call.identity.authorise_in(VIEW_ENV, name)
-    settings, images = load_settings(call, name), section_of(call.state.settings, BuildSettings)
-    members = [app.spec.name for app in list_labelled(call.state, "apps", name, LABEL, name)]
-    members += [job.spec.name for job in list_labelled(call.state, "jobs", name, LABEL, name)]
+    settings, images = load_settings(call, name), read_settings_section(call.state.settings, BuildSettings)
+    members = [app.spec.name for app in list_rows_by_label(call.state, "apps", name, LABEL, name)]
+    members += [job.spec.name for job in list_rows_by_label(call.state, "jobs", name, LABEL, name)]
     has_own_files = not settings.added_services.issuperset(map(short, members))
     given = {*settings.all_variables, *(each.variable for each in settings.databases.values())}
     given.update(key for each in settings.services.values() for key in each.variables)

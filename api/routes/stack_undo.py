@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.deploy_engine.submission import Timeout, replanning
+from api.deploy_engine.submission import Timeout, retry_on_stack_change
 from api.dispatch.call import Call
 from api.http.responses import Response
 from api.resources.route import Route
@@ -46,7 +46,7 @@ async def undo_stack_change(call: Call) -> Response:
         chosen = None if body.deploy is None else require_numbered_deploy(call, stack, body.deploy)
         return await undo_change(call, stack, chosen, body.timeout or 0.0, dry_run=body.dry_run)
 
-    return Response(await replanning(call, stack, attempt))
+    return Response(await retry_on_stack_change(call, stack, attempt))
 
 
 ROUTES = (

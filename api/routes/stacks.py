@@ -17,19 +17,19 @@ from msgspec.structs import asdict, replace
 from api.containers.app_logs import LogSource
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.execution import DeployedObject
-from api.deploy_engine.layer_data import describe_stack_layers
-from api.deploy_engine.pipeline_variables import plan_forgetting_secrets
+from api.deploy_engine.layer_data import list_stack_layer_data
+from api.deploy_engine.pipeline_variables import plan_secret_variable_removal
 from api.deploy_engine.removal import StackRemovalPlan
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
-from api.deploy_engine.submission import replanning
-from api.deploy_engine.substitutions import name_references
+from api.deploy_engine.submission import retry_on_stack_change
+from api.deploy_engine.substitutions import map_secret_references
 from api.deps import Deps
 from api.dispatch.batch import Operation, RecordWrite, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import list_page
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.stored.renderings import describe_running, render_running
+from api.formats.compose.stored.renderings import collect_deployed_objects, load_settings_and_rendering
 from api.formats.compose.stored.stored_files import load_files, plan_storage
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.compose.translation import list_existing_objects
@@ -37,16 +37,16 @@ from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Message, Raw, Response, Stream
+from api.http.responses import Message, RawResponse, Response, Stream
 from api.resources.listing import Listing
 from api.resources.memo import Memo
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
 from api.stacks.deploying import StackAnswer, StackBody, authorise_source, deploy_project
 from api.stacks.rollbacks import undo_last_deploy
-from api.stacks.settings.export import add_settings
+from api.stacks.settings.export import export_settings_to_files
 from api.views.job import list_stack_jobs
 from api.views.stack import (
     LABEL,
@@ -68,12 +68,12 @@ from consensus.model.task import Task
 from consensus.queries.apps.dependencies import is_stopped, list_ended_replicas
 from consensus.queries.stacks.adoptions import find_open_adoption
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.owned_objects import list_copied
+from consensus.queries.stacks.owned_objects import list_clone_created_keys
 from consensus.queries.stacks.stack_deploys import find_open_deploy
-from consensus.queries.stacks.stack_state import list_tracked_runs, returns_to_stop
+from consensus.queries.stacks.stack_state import list_migration_records, rolls_back_to_stopped
 from consensus.store import lookups
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _STACK_CONTENT_TABLES = ("apps", "jobs", "volumes")
 
@@ -92,11 +92,11 @@ class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     failed: list[str] | None = None
 
 
-def _visible(context: ReadContext, name: str) -> bool:
-    return context.identity.reach(get_read_need("apps")).holds(name)
+def _may_see_stack(context: ReadContext, name: str) -> bool:
+    return context.identity.reach(get_read_permission("apps")).holds(name)
 
 
-def _make_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> StackView:
+def _make_stack_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> StackView:
     may_see = context.identity.reach(VIEW_ENV).holds(name)
     shows_logs = context.identity.reach(RequiredPermission(Access.VIEW, "logs:read")).holds(name)
     return StackView(context.state, name, apps, context.now_s, watch_s, shows_variables=may_see, shows_logs=shows_logs)
@@ -109,9 +109,11 @@ STACK = ResourceType(
     access=Access.SELF,
     has=lambda state, key: key in apps_by_stack(state),
     order=list_stack_names,
-    item=lambda context, key: _make_view(context, key, context.stacks[key]).make_item(),
-    detail=lambda context, key: _make_view(context, key, context.stacks[key], context.deploy_watch_s).make_detail(),
-    visible=_visible,
+    item=lambda context, key: _make_stack_view(context, key, context.stacks[key]).make_item(),
+    detail=lambda context, key: _make_stack_view(
+        context, key, context.stacks[key], context.deploy_watch_s
+    ).make_detail(),
+    visible=_may_see_stack,
     listing=Listing("stacks", StackItem),
     type=StackDetail,
 )
@@ -130,7 +132,7 @@ async def list_stacks(call: Call) -> Response:
     def show(name: str) -> StackItem:
         key = name, readable.holds(name)
         if (view := views.find(key, context.state)) is None:
-            view = _make_view(context, name, context.stacks[name])
+            view = _make_stack_view(context, name, context.stacks[name])
             if not view.depends_on_time:
                 views.keep(key, context.state, view)
         return view.make_item(used)
@@ -142,8 +144,8 @@ async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
     context, name = call.read_context, call.path["stack_name"]
     apps = require_visible_apps(call)
-    detail = _make_view(context, name, apps, context.deploy_watch_s).make_detail()
-    return Response(replace(detail, data_outside_volumes=await describe_stack_layers(call, name, apps)))
+    detail = _make_stack_view(context, name, apps, context.deploy_watch_s).make_detail()
+    return Response(replace(detail, data_outside_volumes=await list_stack_layer_data(call, name, apps)))
 
 
 def require_visible_apps(call: Call) -> Sequence[App]:
@@ -153,7 +155,7 @@ def require_visible_apps(call: Call) -> Sequence[App]:
     """
     name = call.path["stack_name"]
     apps = apps_by_stack(call.state).get(name)
-    if apps is None or not _visible(call.read_context, name):
+    if apps is None or not _may_see_stack(call.read_context, name):
         raise NotFound(f"there is no stack {name!r}")
     return apps
 
@@ -191,7 +193,7 @@ async def revert_stack(call: Call) -> Response:
     require_visible_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), name)
-    done = await replanning(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
+    done = await retry_on_stack_change(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
     if done is None:
         return Response(StackAnswer(name=name, message="There was nothing to roll back", objects=[], warnings=[]))
     return Response(StackAnswer(name=name, message="Stack rollback started", **asdict(done)))
@@ -222,14 +224,15 @@ async def get_stack_file(call: Call) -> Response:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
     # Replace secret values with references. Deploying the response resolves them again.
     references = {
-        value: f"$({each})" for each, value in reversed(name_references(list_secret_variables(call, name)).items())
+        value: f"$({each})"
+        for each, value in reversed(map_secret_references(list_secret_variables(call, name)).items())
     }
     environment = {key: references.get(value, value) for key, value in files.environment.items()}
     files = replace(files, environment=environment)
     if call.query.boolean("settings"):
-        running = await trio.to_thread.run_sync(describe_running, call.state, name)
-        settings, _ = await render_running(call, name)
-        files = await trio.to_thread.run_sync(add_settings, files, settings, running)
+        running = await trio.to_thread.run_sync(collect_deployed_objects, call.state, name)
+        settings, _ = await load_settings_and_rendering(call, name)
+        files = await trio.to_thread.run_sync(export_settings_to_files, files, settings, running)
     return Response(files)
 
 
@@ -242,7 +245,8 @@ async def delete_stack(call: Call) -> Response:
     """
     name = call.path["stack_name"]
     if not (
-        _visible(call.read_context, name) and any(list_copied(call.state, each, name) for each in _STACK_CONTENT_TABLES)
+        _may_see_stack(call.read_context, name)
+        and any(list_clone_created_keys(call.state, each, name) for each in _STACK_CONTENT_TABLES)
     ):
         require_visible_apps(call)
     detachment = plan_git_disconnect(call.state, name)
@@ -252,7 +256,7 @@ async def delete_stack(call: Call) -> Response:
         # Delete the pipeline as a `RecordWrite`, so that its variables are not saved to stack settings that may be
         # deleted too.
         detachment = {title: RecordWrite(each.method, each.path) for title, each in detachment.items()}
-        more = {**more, **_plan_other_deletions(call, name), **plan_forgetting_secrets(call, name)}
+        more = {**more, **_plan_other_deletions(call, name), **plan_secret_variable_removal(call, name)}
     if has_only_settings(call.state, name):
         more = {**more, "settings": RecordWrite("DELETE", f"/security/secrets/{SETTINGS_SECRET}?namespace={name}")}
     planned = {**detachment, **removal.operations}
@@ -272,7 +276,7 @@ def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
 
     The cluster rejects the command while the adoption is in progress.
     """
-    if not call.state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
+    if not call.state.get_indexed_keys(lookups.UNSWITCHED_ADOPTIONS, stack):
         return []
     call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
     # If the rollback was refused, deleting the services is what lets the node restart the project.
@@ -284,7 +288,7 @@ def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
     """Plan the deletion of a stack's network policies and Helm release, as far as the user has permission."""
     operations = {}
     if call.identity.reach(RequiredPermission(Access.OPERATE, "network-policies:delete")).holds(None):
-        for policy in list_labelled(call.state, "network_policies", stack, LABEL, stack):
+        for policy in list_rows_by_label(call.state, "network_policies", stack, LABEL, stack):
             path = f"/security/network-policies/{policy.name}"
             operations[f"network-policy {policy.name}"] = Operation("DELETE", path)
     release = find_release_secret(call.state, stack, stack)
@@ -309,7 +313,7 @@ async def stop_stack(call: Call) -> Response:
     The stack's scheduled jobs are suspended, and their runs are stopped.
     """
     changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in require_visible_apps(call)}
-    return await _change_apps(call, changes, plan_job_stops, "Stack stopped successfully")
+    return await _stop_start_or_restart_apps(call, changes, plan_job_stops, "Stack stopped successfully")
 
 
 async def start_stack(call: Call) -> Response:
@@ -322,16 +326,16 @@ async def start_stack(call: Call) -> Response:
         return _may_resume(call.state, app) or bool(list_ended_replicas(call.state, app))
 
     changes = {short(app.name): "start" if is_down(app) else "none" for app in require_visible_apps(call)}
-    return await _change_apps(call, changes, plan_job_starts, "Stack started successfully")
+    return await _stop_start_or_restart_apps(call, changes, plan_job_starts, "Stack started successfully")
 
 
 async def restart_stack(call: Call) -> Response:
     """Replace the replicas of all apps of a stack, and start the apps and schedules that were stopped."""
-    changes = {short(app.name): _choose_restart(call.state, app) for app in require_visible_apps(call)}
-    return await _change_apps(call, changes, plan_job_starts, "Stack restarted successfully")
+    changes = {short(app.name): _choose_restart_action(call.state, app) for app in require_visible_apps(call)}
+    return await _stop_start_or_restart_apps(call, changes, plan_job_starts, "Stack restarted successfully")
 
 
-def _choose_restart(state: State, app: App) -> str:
+def _choose_restart_action(state: State, app: App) -> str:
     """Return the verb that a stack restart applies to the app: `start`, `restart` or `none`.
 
     An app is skipped while a deploy runs its migration. A second run would hide the failure of the first, or keep
@@ -340,7 +344,9 @@ def _choose_restart(state: State, app: App) -> str:
     if _may_resume(state, app):
         return "start"
     return (
-        "none" if any(each.status is MigrationStatus.RUNNING for each in list_tracked_runs(state, app)) else "restart"
+        "none"
+        if any(each.status is MigrationStatus.RUNNING for each in list_migration_records(state, app))
+        else "restart"
     )
 
 
@@ -351,10 +357,10 @@ def _may_resume(state: State, app: App) -> bool:
     """
     stopped = state.stopped_apps.get(app.name)
     is_disabled = not state.specs[app.name, app.revision].replicas if stopped is None else stopped.by_spec
-    return not is_disabled if is_stopped(state, app) else returns_to_stop(state, app)
+    return not is_disabled if is_stopped(state, app) else rolls_back_to_stopped(state, app)
 
 
-async def _change_apps(
+async def _stop_start_or_restart_apps(
     call: Call, changes: Mapping[str, str], plan_jobs: Callable[[State, str], Iterable[PlannedChange]], message: str
 ) -> Response:
     """Stop, start or restart the stack's apps atomically.
@@ -380,7 +386,7 @@ async def _change_apps(
     return Response(StackAnswer(name=name, message=message, objects=objects, warnings=[]))
 
 
-async def get_stack_logs(call: Call) -> Response | Raw | Stream:
+async def get_stack_logs(call: Call) -> Response | RawResponse | Stream:
     """Get the logs of all apps and jobs of a stack."""
     require_visible_apps(call)
     name = call.path["stack_name"]

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.dumps import authorise_commands, authorise_schedule
+from api.admission.host_access.dumps import authorise_dump_commands, authorise_schedule
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.queries.backups.dumps import add_loader, map_apps
-from consensus.queries.backups.recovery import mention_archive
+from consensus.queries.backups.dumps import add_dump_loader, map_apps_mounting_volume
+from consensus.queries.backups.recovery import suggest_wal_archive
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
-from runtime.volumes.backups.names import explain_ambiguity, list_restore_candidates, parse_name
+from runtime.volumes.backups.names import explain_ambiguous_restore, list_restore_candidates, parse_name
 from runtime.volumes.gateway import LIST_STORED_BACKUPS, RESTORE_DUMP
 from runtime.volumes.results import LoadedDump
 
@@ -24,7 +24,7 @@ def is_dump(spec: BackupSpec, backup: str | None) -> bool:
     return name is not None and bool(name.dump)
 
 
-async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
+async def choose_newest_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
     """Return the name of the newest backup of the kind that the schedule currently creates.
 
     Raises Conflict if there is none or the user must choose one explicitly, and VolumeError.
@@ -45,29 +45,29 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
             f"name the backup to restore: the newest, {last.stored}, is in the directory of node {last.node_id}."
             f" The newest one that node {node_id} can read is {candidates[0].name}"
         )
-    if doubt := explain_ambiguity(candidates):
+    if doubt := explain_ambiguous_restore(candidates):
         raise Conflict(f"name the backup to restore: {doubt}")
     return candidates[0].name
 
 
-def require_loader(call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None) -> str:
+def require_dump_loader_app(call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None) -> str:
     """Return the app that will load the dump into `volume`.
 
     The app must mount the volume, and the volume must be on `node_id`. Raises ApiError if these conditions are not met,
     or if the user lacks permission.
     """
     if (name := parse_name(backup or "")) is not None:
-        spec = add_loader(call.state, spec, name.dump)
+        spec = add_dump_loader(call.state, spec, name.dump)
     if spec.dump is None:
         raise Conflict(f"{backup} is a dump: give schedule {short(spec.name)!r} the commands that load it first")
     authorise_schedule(call.state, call.identity, spec)
-    apps = list(map_apps(call.state, volume.name))
+    apps = list(map_apps_mounting_volume(call.state, volume.name))
     app = apps[0] if len(apps) == 1 and volume.name != spec.volume else spec.dump.app
     if app is None or app not in apps:
         raise Conflict(f"a dump is loaded by a running app, and no app {app!r} mounts volume {short(volume.name)!r}")
-    authorise_commands(call.state, call.identity, volume.name, app)
+    authorise_dump_commands(call.state, call.identity, volume.name, app)
     if node_id != volume.node_id:
-        archive = mention_archive(call.state, volume)
+        archive = suggest_wal_archive(call.state, volume)
         raise Conflict(
             f"a dump is loaded by a running app: start {app!r} first. If the volume's data is lost, give it an empty"
             f" one with `hivemind volume reset {short(volume.name)} -n {volume.namespace}`{archive and f'. {archive}'}"
@@ -78,7 +78,9 @@ def require_loader(call: Call, spec: BackupSpec, volume: Volume, node_id: str, b
 async def restore_dump(
     call: Call, spec: BackupSpec, volume: Volume, app: str, backup: str, require_undo: bool
 ) -> LoadedDump:
-    """Load a dump by running the load command in `app`, which comes from `require_loader`. Raises VolumeError."""
+    """Load a dump by running the load command in `app`, which comes from `require_dump_loader_app`. Raises
+    VolumeError.
+    """
     request = RestoreDumpRequest(
         schedule=spec.name, backup=backup, volume=volume.name, app=app, require_undo=require_undo
     )

@@ -7,9 +7,9 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.dispatch.sockets import SocketCall, SocketRoute
 from api.events import websocket as event_socket
-from api.events.feed import EventItem, Feed, Filter, list_all_stored_events
+from api.events.feed import EventFeed, EventFilter, EventItem, list_all_stored_events
 from api.events.sse import EventBody
-from api.http.liveness import require_live
+from api.http.liveness import require_leader_contact
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response, Stream
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
@@ -39,7 +39,7 @@ class EventsAnswer(Struct, frozen=True):
 async def list_events(call: Call) -> Response:
     """List past events."""
     query = call.query
-    wanted = Filter.of(call.state, call.reach, query.words("types"), query.words("resources"))
+    wanted = EventFilter.of(call.state, call.reach, query.words("types"), query.words("resources"))
     since = query.text("since")
     limit = query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT
     offset = query.integer("offset")
@@ -59,11 +59,11 @@ async def list_events(call: Call) -> Response:
 
 async def stream_events(call: Call) -> Stream:
     """Stream events as they happen."""
-    wanted = Filter.of(call.state, call.reach, call.query.words("types"), call.query.words("resources"))
-    require_live(call.deps.cluster)
+    wanted = EventFilter.of(call.state, call.reach, call.query.words("types"), call.query.words("resources"))
+    require_leader_contact(call.deps.cluster)
     # A browser reconnects with its first URL, so the header is the newer position.
     since = call.headers.get("last-event-id") or call.query.text("since")
-    feed = Feed(call.deps.replica, since=since, wanted=wanted)
+    feed = EventFeed(call.deps.replica, since=since, wanted=wanted)
     return Stream(
         EventBody(
             feed,
@@ -79,10 +79,10 @@ async def stream_events(call: Call) -> Stream:
 async def event_websocket(call: SocketCall) -> None:
     """Stream events as they happen, one JSON message each. The schema KnownEvent lists their types."""
     query, deps = call.query, call.services.deps
-    wanted = Filter.of(deps.replica.state, call.reach, query.words("types"), query.words("resources"))
-    require_live(deps.cluster)
+    wanted = EventFilter.of(deps.replica.state, call.reach, query.words("types"), query.words("resources"))
+    require_leader_contact(deps.cluster)
     since = call.headers.get("last-event-id") or query.text("since")
-    feed = Feed(deps.replica, since=since, wanted=wanted)
+    feed = EventFeed(deps.replica, since=since, wanted=wanted)
     await call.socket.accept()
     await event_socket.run(
         call.socket,

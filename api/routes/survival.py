@@ -8,11 +8,11 @@ import trio
 
 from api.dispatch.call import Call
 from api.http.responses import Response
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.resources.route import Route
 from api.routes.stacks import require_visible_apps
 from api.views.failure_impact import Fate, NodeFailureImpact, Survival, list_hosting_nodes, summarise_failure_impact
-from api.views.replication import ReplicationView, make_replication
+from api.views.replication import ReplicationView, make_replication_view
 from consensus.authorization.access import Access
 from consensus.model.app import App
 from consensus.model.volume import Volume
@@ -23,13 +23,13 @@ async def _evaluate_failure_impact(
     call: Call, node_ids: Collection[str], apps: Sequence[App], volumes: Sequence[Volume] = ()
 ) -> Survival:
     context, voters = call.read_context, call.deps.cluster.voters
-    state, sees_volumes = context.state, call.identity.reach(get_read_need("volumes"))
+    state, sees_volumes = context.state, call.identity.reach(get_read_permission("volumes"))
     homeless = await trio.to_thread.run_sync(
         lambda: {each: call.deps.explain_homeless(state, each) for each in node_ids}
     )
 
     def find_copies(volume: Volume) -> ReplicationView | None:
-        return make_replication(state, volume, context.volume_users, context.mirrors.read, with_zones=False)
+        return make_replication_view(state, volume, context.volume_users, context.mirrors.read, with_zones=False)
 
     def list_fates() -> Iterator[Fate]:
         for number, node_id in enumerate(sorted(node_ids)):
@@ -53,7 +53,7 @@ async def get_stack_survival(call: Call) -> Response:
 async def get_node_survival(call: Call) -> Response:
     """Get the impact of this node's failure on the apps and volumes that you can view."""
     state, node = call.state, call.require_row(call.state.nodes, "node_id", "node")
-    sees_apps = call.identity.reach(get_read_need("apps"))
+    sees_apps = call.identity.reach(get_read_permission("apps"))
     apps = (state.apps.get(name) for name in sorted({task.app for task in state.list_node_tasks(node.id)}))
     volumes = (state.volumes[name] for name in state.find(lookups.VOLUMES_BY_NODE, node.id))
     visible = [app for app in apps if app is not None and sees_apps.holds(app.spec.namespace)]

@@ -13,8 +13,8 @@ from consensus.store.tables import find_namespace, list_keys
 
 _PATHS = {"secrets": "security/secrets", "config_files": "config-files", "pipelines": "cicd/pipelines"}
 _TABLES = ("pipelines", "apps", "jobs", "services", "secrets", "config_files", "certificates")
-_DATA = ("backup_schedules", "volumes")
-assert {*_TABLES, *_DATA} == NAMED_TABLES, "deletions would leave something behind"
+_DATA_TABLES = ("backup_schedules", "volumes")
+assert {*_TABLES, *_DATA_TABLES} == NAMED_TABLES, "deletions would leave something behind"
 
 
 def plan_tenant_deletions(state: State, tenant: Tenant, *, volumes: bool) -> Iterator[Operation]:
@@ -22,7 +22,7 @@ def plan_tenant_deletions(state: State, tenant: Tenant, *, volumes: bool) -> Ite
 
     Services that belong to apps are skipped, because they are deleted with their apps.
     """
-    tables = _TABLES + _DATA if volumes else _TABLES
+    tables = _TABLES + _DATA_TABLES if volumes else _TABLES
     for table in tables:
         keys = list_keys(state, table, *tenant.namespaces)
         if table == "volumes":

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import UNSET, Struct, UnsetType, structs
 
 from api.dispatch.batch import run_atomically
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_list_route
 from api.http.errors import Conflict, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
@@ -31,12 +31,12 @@ from api.views.tenant import (
     TenantDetail,
     TenantItem,
     TenantUsage,
-    tenant_detail,
-    tenant_item,
+    make_tenant_detail,
+    make_tenant_item,
+    make_tenant_usage,
     tenant_status,
-    tenant_usage,
 )
-from consensus.apply.user import has_uses_beyond
+from consensus.apply.user import has_access_beyond_tenant
 from consensus.authorization import grants
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import (
@@ -52,7 +52,7 @@ from consensus.commands import (
     UpdateTenant,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import DEFAULT, name_from
+from consensus.model.namespace import DEFAULT, make_valid_name
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
 from consensus.store import lookups
@@ -86,7 +86,7 @@ class TenantMessage(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def _is_visible(context: ReadContext, key: str) -> bool:
+def _is_tenant_visible(context: ReadContext, key: str) -> bool:
     """Return whether the user is the tenant's owner or a member, or may read tenants cluster-wide."""
     tenant, user_id = context.state.tenants[key], context.identity.user_id
     return context.identity.reach(_READ).everywhere or user_id == tenant.owner_id or user_id in tenant.members
@@ -98,10 +98,10 @@ TENANT = ResourceType(
     permission="",
     access=Access.SELF,
     table="tenants",
-    item=lambda context, key: tenant_item(context.state.tenants[key]),
-    detail=lambda context, key: tenant_detail(context.state, context.state.tenants[key], context.now_s),
+    item=lambda context, key: make_tenant_item(context.state.tenants[key]),
+    detail=lambda context, key: make_tenant_detail(context.state, context.state.tenants[key], context.now_s),
     type=TenantDetail,
-    visible=_is_visible,
+    visible=_is_tenant_visible,
     listing=Listing("tenants", TenantItem),
 )
 
@@ -110,7 +110,7 @@ def _require_visible_tenant(call: Call) -> Tenant:
     """Return the tenant named in the request path. Raises NotFound if it is missing or hidden from the user."""
     tenant_id = call.path["tenant_id"]
     tenant = call.state.tenants.get(tenant_id)
-    if tenant is None or not _is_visible(call.read_context, tenant_id):
+    if tenant is None or not _is_tenant_visible(call.read_context, tenant_id):
         raise NotFound(f"there is no tenant {tenant_id!r}")
     return tenant
 
@@ -129,7 +129,7 @@ def _require_managed_tenant(call: Call) -> Tenant:
     return tenant
 
 
-def _is_in_use(state: State, namespace: str) -> bool:
+def _is_namespace_in_use(state: State, namespace: str) -> bool:
     """Return whether the namespace contains objects, or a role or a network policy refers to it."""
     scope = f"namespace/{namespace}"
     return (
@@ -137,7 +137,8 @@ def _is_in_use(state: State, namespace: str) -> bool:
         or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
         # Tasks and job runs need no check, because their apps and jobs are checked. Alerts only refer to other rows.
         or any(
-            state.get_members(each, namespace) for each in (*lookups.IN_NAMESPACE.values(), lookups.PREVIEWS_BY_STACK)
+            state.get_indexed_keys(each, namespace)
+            for each in (*lookups.IN_NAMESPACE.values(), lookups.PREVIEWS_BY_STACK)
         )
     )
 
@@ -147,21 +148,25 @@ def _authorise_namespace_assignment(call: Call, namespaces: Iterable[str]) -> No
 
     Called before the namespaces are assigned to a tenant, whose owner gains those permissions.
     """
-    used = [name for name in namespaces if call.state.find_tenant(name) is not None or _is_in_use(call.state, name)]
-    delegation.require_permissions(call, grants.of_namespaces(Role.ADMIN, used), what="the tenant's owner")
+    used = [
+        name
+        for name in namespaces
+        if call.state.find_tenant(name) is not None or _is_namespace_in_use(call.state, name)
+    ]
+    delegation.require_permissions(call, grants.make_namespace_grant(Role.ADMIN, used), what="the tenant's owner")
 
 
 async def get_tenant(call: Call) -> Response:
     """Get a tenant with its quotas and members."""
-    return Response(tenant_detail(call.state, _require_visible_tenant(call), call.now_s))
+    return Response(make_tenant_detail(call.state, _require_visible_tenant(call), call.now_s))
 
 
 async def create_tenant(call: Call) -> Response:
     """Create a tenant."""
     body = await call.decode_body(TenantBody)
-    refuse_problems(body.problems())
+    raise_for_problems(body.problems())
     tenant = Tenant(
-        id=body.id or name_from("-".join(re.findall("[a-z0-9]+", body.name.lower())) or body.name),
+        id=body.id or make_valid_name("-".join(re.findall("[a-z0-9]+", body.name.lower())) or body.name),
         owner_id=body.owner_id or call.identity.user_id,
         created_at_s=call.now_s,
         updated_at_s=call.now_s,
@@ -189,11 +194,13 @@ _COPIED_FIELDS = ("name", "isolation_level", "resource_quotas", "defaults", "nam
 async def update_tenant(call: Call) -> Response:
     """Update a tenant. Omitted fields are unchanged."""
     body = await call.decode_body(TenantUpdate, answer=TenantDetail)
-    refuse_problems(body.problems())
+    raise_for_problems(body.problems())
     tenant_id = call.path["tenant_id"]
     before = call.state.tenants.get(tenant_id)
     if before is not None and body.owner_id not in (None, before.owner_id):
-        delegation.authorise_grant(call, grants.of_namespaces(Role.ADMIN, before.namespaces), what="the tenant's owner")
+        delegation.authorise_grant(
+            call, grants.make_namespace_grant(Role.ADMIN, before.namespaces), what="the tenant's owner"
+        )
     changes = {name: value for name, value in structs.asdict(body).items() if name != "resource_quotas"}
     quotas = None if body.resource_quotas is None else body.resource_quotas.given()
     await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=quotas, **changes))
@@ -231,7 +238,11 @@ async def add_namespace(call: Call) -> Response:
     previous = call.state.find_tenant(body.namespace)
     if body.move:
         call.identity.authorise(_UPDATE)
-    if previous is not tenant and _is_in_use(call.state, body.namespace) and call.identity.reach(_UPDATE).nowhere:
+    if (
+        previous is not tenant
+        and _is_namespace_in_use(call.state, body.namespace)
+        and call.identity.reach(_UPDATE).nowhere
+    ):
         raise PermissionDenied(
             f"namespace {body.namespace!r} is in use: adding it needs permission {_UPDATE.permission}, which role"
             " admin has"
@@ -266,7 +277,7 @@ async def update_quotas(call: Call) -> Response:
     Omitted quotas are unchanged, and null removes a quota. Running containers are not affected.
     """
     body = await call.decode_body(QuotasBody)
-    refuse_problems(body.problems())
+    raise_for_problems(body.problems())
     tenant_id = call.path["tenant_id"]
     await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=body.given()))
     return Response(TenantMessage(tenant_id=tenant_id, message="Resource quotas updated successfully"))
@@ -275,20 +286,20 @@ async def update_quotas(call: Call) -> Response:
 async def get_usage(call: Call) -> Response:
     """Get the resource usage that counts against a tenant's quotas."""
     tenant = _require_visible_tenant(call)
-    return Response(tenant_usage(call.state, tenant, call.now_s))
+    return Response(make_tenant_usage(call.state, tenant, call.now_s))
 
 
 async def suspend_tenant(call: Call) -> Response:
     """Suspend a tenant, which stops its containers. Specs and data are kept, and nothing new can be created."""
-    return await _suspend(call, suspended=True)
+    return await _set_suspended(call, suspended=True)
 
 
 async def resume_tenant(call: Call) -> Response:
     """Resume a suspended tenant, which starts its containers again."""
-    return await _suspend(call, suspended=False)
+    return await _set_suspended(call, suspended=False)
 
 
-async def _suspend(call: Call, *, suspended: bool) -> Response:
+async def _set_suspended(call: Call, *, suspended: bool) -> Response:
     tenant_id = call.path["tenant_id"]
     await call.propose(SuspendTenant(tenant_id=tenant_id, suspended=suspended))
     done = "suspended" if suspended else "resumed"
@@ -298,7 +309,7 @@ async def _suspend(call: Call, *, suspended: bool) -> Response:
 async def set_member(call: Call) -> Response:
     """Give a user a role in a tenant, optionally creating the user."""
     tenant, body = _require_managed_tenant(call), await call.decode_body(MemberBody)
-    delegation.authorise_grant(call, grants.of_namespaces(body.role, tenant.namespaces), what="a member")
+    delegation.authorise_grant(call, grants.make_namespace_grant(body.role, tenant.namespaces), what="a member")
     commands: list[AnyCommand] = []
     if body.password is not None:
         user = await make_user(call, body.username, body.password, role="", tenant=tenant.id)
@@ -316,7 +327,7 @@ async def remove_member(call: Call) -> Response:
     if user_id not in tenant.members:
         raise NotFound(f"tenant {tenant.id!r} has no member {user_id!r}")
     user = call.state.users[user_id]
-    own = user.tenant == tenant.id and not has_uses_beyond(call.state, user, tenant.id)
+    own = user.tenant == tenant.id and not has_access_beyond_tenant(call.state, user, tenant.id)
     fates = describe_user_deletion(call, user_id) if own else []
     await call.propose(DeleteUser(user_id=user_id) if own else SetMember(tenant_id=tenant.id, user_id=user_id))
     return Response(TenantMessage(tenant_id=tenant.id, message="; ".join([f"{user_id} has left the tenant", *fates])))

@@ -17,7 +17,7 @@ _PRIVATE_SUFFIXES = (
 
 
 @cache
-def _read_names() -> frozenset[str]:
+def _load_top_level_domains() -> frozenset[str]:
     return frozenset(
         [*Path(__file__).with_suffix(".txt").read_text(encoding="ascii").split(), *_PRIVATE_SUFFIXES.split()]
     )
@@ -28,4 +28,4 @@ def is_top_level_domain(name: str) -> bool:
 
     Every two-letter name counts, because those are reserved for countries.
     """
-    return (len(name) == 2 and name.isalpha()) or name.startswith("xn--") or name in _read_names()
+    return (len(name) == 2 and name.isalpha()) or name.startswith("xn--") or name in _load_top_level_domains()

@@ -28,7 +28,7 @@ class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-def _check_source(call: Call, source: str | None) -> None:
+def _check_source_node(call: Call, source: str | None) -> None:
     if source is not None and source not in call.state.nodes:
         raise InvalidRequest(
             f"source: expected a node such as {format_node_ids(call.state.nodes)}, got {source[:80]!r}"
@@ -42,7 +42,7 @@ async def start_upgrade(call: Call) -> Response:
     """
     body = await call.decode_body(NewUpgrade)
     source = body.source and resolve_node(call.state, call.identity, body.source)
-    _check_source(call, source)
+    _check_source_node(call, source)
     nodes = call.deps.nodes
     request = UpgradeRequest(source=source, dry_run=body.dry_run)
     upgrade = await nodes.call(call.deps.cluster.node_id, START_UPGRADE, request)
@@ -54,7 +54,7 @@ async def start_upgrade(call: Call) -> Response:
 async def get_upgrade(call: Call) -> Response:
     """Get the current or the last upgrade."""
     source = call.query.text("source")
-    _check_source(call, source)
+    _check_source_node(call, source)
     found, problems = await list_upgrades(call.state, call.deps.nodes, source)
     if found:
         return Response(found[0])

@@ -13,7 +13,7 @@ from api.resources.route import Route
 from consensus import clock
 from consensus.authorization.access import Access
 from consensus.commands import RewindTimes
-from consensus.queries.future_times import AHEAD_S, find_future_s
+from consensus.queries.future_times import AHEAD_S, find_future_timestamps
 
 BACKUP_TYPE = "application/octet-stream"
 
@@ -45,13 +45,13 @@ async def correct_timestamps(call: Call) -> Response:
     API keys and join tokens with such a creation time keep their lifetime, and therefore expire earlier. This cannot be
     undone, so check first that the clocks are right.
     """
-    future_s = await trio.to_thread.run_sync(find_future_s, call.state, call.now_s)
+    future_s = await trio.to_thread.run_sync(find_future_timestamps, call.state, call.now_s)
     if not future_s and not clock.CLOCK.error_s:
         return Response(TimestampCorrection(0, "No timestamp is in the future"))
     if clock.CLOCK.error_s or not clock.CLOCK.is_trusted:
         raise Conflict("this node's clock is wrong or has just changed: check it, and try again in 5 minutes")
     # If it is known when the clock was corrected, rewind to before that moment, so that later events keep their order.
-    to_s = min(call.now_s, clock.get_steps().convert_s(max(future_s), call.now_s)) - 1.0
+    to_s = min(call.now_s, clock.get_steps().to_current_clock_s(max(future_s), call.now_s)) - 1.0
     await call.propose(RewindTimes(after_s=call.now_s + AHEAD_S, to_s=to_s))
     return Response(TimestampCorrection(len(future_s), "Timestamps corrected. The alert ends within a minute"))
 

@@ -22,13 +22,13 @@ from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes import delegation
 from api.routes.owners import authorise_new_owner, describe_user_deletion
-from consensus.apply.user import find_keys, plan_password_change
+from consensus.apply.user import find_api_key_ids, plan_password_change
 from consensus.authorization import grants
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
-from consensus.queries.security.provider_users import explain_lapse
+from consensus.queries.security.provider_users import explain_expired_login
 from consensus.queries.security.two_factor import find_second_factor
 from consensus.store.state import State
 
@@ -84,7 +84,7 @@ class UserItem(Struct, frozen=True, kw_only=True):
     totp: bool
 
 
-def user_item(state: State, user: User, now_s: float) -> UserItem:
+def make_user_item(state: State, user: User, now_s: float) -> UserItem:
     account = state.provider_users.get(user.id)
     return UserItem(
         id=user.id,
@@ -92,13 +92,13 @@ def user_item(state: State, user: User, now_s: float) -> UserItem:
         role=user.role,
         groups=sorted(group.name for group in state.groups.values() if user.id in group.members),
         issuer=None if account is None else account.issuer,
-        lapse=explain_lapse(state, user.id, now_s) or None,
+        lapse=explain_expired_login(state, user.id, now_s) or None,
         created_at=format_utc(user.created_at_s),
         totp=find_second_factor(state, user.id) is not None,
     )
 
 
-def _find(call: Call) -> User:
+def _require_user(call: Call) -> User:
     return call.require_row(call.state.users, "user_id", "user")
 
 
@@ -108,7 +108,7 @@ USER = ResourceType(
     permission="users:read",
     table="users",
     order=lambda state: sorted(state.users, key=lambda i: state.users[i].username),
-    item=lambda context, key: user_item(context.state, context.state.users[key], context.now_s),
+    item=lambda context, key: make_user_item(context.state, context.state.users[key], context.now_s),
     listing=Listing("users", UserItem),
     access=Access.ADMIN,
 )
@@ -141,13 +141,15 @@ async def make_user(call: Call, username: str, password: str, *, role: str, tena
 
 def _require_permissions_of(call: Call, user: User) -> None:
     """Raise PermissionDenied if `user` has a permission that the caller lacks."""
-    delegation.require_permissions(call, grants.of_user(call.state, user), what=f"user {user.username}")
+    delegation.require_permissions(call, grants.compute_user_grant(call.state, user), what=f"user {user.username}")
 
 
 async def create_user(call: Call) -> Response:
     """Create a user."""
     body = await call.decode_body(UserBody)
-    delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
+    delegation.authorise_grant(
+        call, grants.compute_roles_grant(call.state, [body.role]), what=f"a user of role {body.role}"
+    )
     user = await make_user(call, body.username, body.password, role=body.role)
     await call.propose(CreateUser(user=user))
     return Response(Message(id=user.id, name=user.username, message="User created successfully"), status=201)
@@ -161,7 +163,7 @@ async def delete_user(call: Call) -> Response:
     """
     user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:
-        _require_permissions_of(call, _find(call))
+        _require_permissions_of(call, _require_user(call))
     if heir == user_id:
         raise InvalidRequest("parameter 'hand_to': expected a user other than the one being deleted")
     heir = heir and authorise_new_owner(call, heir, field="parameter 'hand_to'")
@@ -180,15 +182,15 @@ async def set_password(call: Call) -> Response:
         await check_own_password(call, body.current_password, field="current_password")
     else:
         call.identity.authorise(_UPDATE)
-        _require_permissions_of(call, _find(call))
+        _require_permissions_of(call, _require_user(call))
         delegation.require_non_expiring(call, "a password")
-    user = _find(call)
+    user = _require_user(call)
     password_hash = await _hash_password(call, user.username, body.password)
     message = "Password changed successfully; existing tokens are no longer valid"
     if body.keep_api_keys:
         await call.propose(UpdateUser(user_id=user.id, password_hash=password_hash))
         return Response(Message(id=user.id, message=message))
-    keys = sorted(call.state.api_keys[key_id].name for key_id in find_keys(call.state, user.id))
+    keys = sorted(call.state.api_keys[key_id].name for key_id in find_api_key_ids(call.state, user.id))
     await call.propose(plan_password_change(call.state, user.id, password_hash))
     return Response(Message(id=user.id, message=f"{message}, nor the API keys {', '.join(keys)}" if keys else message))
 
@@ -210,9 +212,11 @@ async def check_own_password(call: Call, password: str | None, *, field: str) ->
 
 async def set_role(call: Call) -> Response:
     """Set the role of a user."""
-    user, body = _find(call), await call.decode_body(RoleBody)
+    user, body = _require_user(call), await call.decode_body(RoleBody)
     _require_permissions_of(call, user)
-    delegation.authorise_grant(call, grants.of_roles(call.state, [body.role]), what=f"a user of role {body.role}")
+    delegation.authorise_grant(
+        call, grants.compute_roles_grant(call.state, [body.role]), what=f"a user of role {body.role}"
+    )
     await call.propose(UpdateUser(user_id=user.id, role=body.role))
     return Response(Message(id=user.id, message="Role changed successfully"))
 

@@ -11,28 +11,28 @@ from typing import Annotated, Any, Literal, Protocol
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.specs.mirror_warnings import warn_of_policy, warn_of_size
-from api.views.replication import VolumeCopyView, list_copies
+from api.specs.mirror_warnings import warn_of_replication_policy, warn_of_unenforced_size
+from api.views.replication import VolumeCopyView, list_volume_copy_views
 from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
-from consensus.model.quantity import Duration, Memory, memory_bytes, parse_problems
+from consensus.model.quantity import Duration, Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.volumes.architectures import warn_of_move
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.volume_groups import (
-    find_companions,
+    find_comounted_volumes,
     find_group,
     find_policy,
-    find_promotable,
+    find_promotable_group,
     is_damaged,
     is_in_pool,
 )
@@ -122,7 +122,7 @@ class PromotionAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> VolumePolicy | None:
+def parse_replication_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> VolumePolicy | None:
     """Return the policy `base` with the fields set in `body` applied, or None if `body` sets none.
 
     Raises InvalidRequest if the result is invalid, or the volume cannot have a policy.
@@ -132,11 +132,11 @@ def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> Volum
         return None
     if volume.type != "local" or volume.snapshot:
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
-        refuse_problems((name, f"only local volumes have it, and this one is {kind}") for name in given)
+        raise_for_problems((name, f"only local volumes have it, and this one is {kind}") for name in given)
     request = PolicyRequest(**given)
-    refuse_problems(request.list_unreadable())
+    raise_for_problems(request.list_unreadable())
     policy = request.apply_to(base)
-    refuse_problems(policy.problems())
+    raise_for_problems(policy.problems())
     return policy
 
 
@@ -148,25 +148,25 @@ async def update_volume(call: Call) -> Response:
     body = await call.decode_body(VolumeChangeBody)
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
     before = find_policy(call.state, volume.name)
-    policy = read_policy(body, volume, before)
+    policy = parse_replication_policy(body, volume, before)
     if body.size is not None:
-        refuse_problems(parse_problems("size", memory_bytes, body.size))
+        raise_for_problems(catch_parse_problems("size", memory_bytes, body.size))
     elif policy is None:
         raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
-    authorise_companions(call, volume)
+    authorise_co_mounted_volumes(call, volume)
     # The command sets every field, so without this check it would overwrite a concurrent change.
     call.depend_on("volume_policies", volume.name)
     await call.propose(SetVolumePolicy(policy or before, size=body.size))
-    warnings = list(_warn_of_change(call.state, volume, body))
+    warnings = list(_list_update_warnings(call.state, volume, body))
     if policy is not None:
-        warnings += warn_of_policy(call.state, volume, sees_nodes=call.read_context.sees_nodes)
+        warnings += warn_of_replication_policy(call.state, volume, sees_nodes=call.read_context.sees_nodes)
     return Response(VolumeChanged(name=short(volume.name), message="Volume updated successfully", warnings=warnings))
 
 
-def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Iterator[str]:
+def _list_update_warnings(state: State, volume: Volume, body: VolumeChangeBody) -> Iterator[str]:
     """Yield warnings about the requested size and pool changes. `volume` is the row from before the change."""
     if not is_in_pool(state, volume.name):
-        yield from warn_of_size(state, volume.name)
+        yield from warn_of_unenforced_size(state, volume.name)
         return
     if body.pooled is False:
         yield "pooled: data that is in the storage pool stays there"
@@ -175,7 +175,7 @@ def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Ite
         yield "size: if the volume has more data than its new limit, writes fail: see `hivemind volume usage`"
 
 
-def authorise_companions(call: Call, volume: Volume) -> None:
+def authorise_co_mounted_volumes(call: Call, volume: Volume) -> None:
     """Raise PermissionDenied if a container mounts this volume with another that the user may not change.
 
     Only apps created by the first version of Hivemind can mount the volumes of other namespaces.
@@ -183,7 +183,7 @@ def authorise_companions(call: Call, volume: Volume) -> None:
     if call.reach.everywhere:
         return
     state, group = call.state, find_group(call.state, volume.name)
-    names = find_companions(state, volume.name).union(() if group is None else group.keys)
+    names = find_comounted_volumes(state, volume.name).union(() if group is None else group.keys)
     if not all(call.reach.holds(state.volumes[name].namespace) for name in names):
         raise PermissionDenied(
             f"volume {short(volume.name)!r} is mounted together with a volume of another namespace, so this needs"
@@ -200,13 +200,13 @@ async def promote_volume(call: Call) -> Response:
     body = await call.decode_body(PromotionBody) if await call.has_body() else PromotionBody()
     context = call.read_context
     state, volume = context.state, call.require_row(context.state.volumes, "volume_name", "volume")
-    authorise_companions(call, volume)
-    group = find_promotable(state, volume.name, body.node)
+    authorise_co_mounted_volumes(call, volume)
+    group = find_promotable_group(state, volume.name, body.node)
     if isinstance(group, Refusal):
         raise translate_refusal(group)
     context.mirrors.read(group)
     await context.ask_nodes()
-    copies = list_copies(state, group, context.mirrors.read, with_zones=context.sees_nodes)
+    copies = list_volume_copy_views(state, group, context.mirrors.read, with_zones=context.sees_nodes)
     candidates = [copy for copy in copies if copy.role == "copy" and body.node in ("", copy.node_id)]
     if all(copy.state == "unreachable" for copy in candidates):
         away = ", ".join(copy.node_id for copy in candidates)
@@ -217,7 +217,7 @@ async def promote_volume(call: Call) -> Response:
         former_node_id=group.writer,
         copies=copies,
         loss=_describe_loss(state, group, candidates),
-        warnings=list(_warn_of_promotion(state, group, copies, body.node)),
+        warnings=list(_list_promotion_warnings(state, group, copies, body.node)),
         message="Nothing was changed",
     )
     if body.dry_run:
@@ -227,7 +227,7 @@ async def promote_volume(call: Call) -> Response:
     return Response(replace(answer, message="Promotion ordered"), status=202)
 
 
-def _find_newest(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | None:
+def _find_newest_replica(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | None:
     return max((copy for copy in copies if copy.data_at), key=lambda copy: copy.data_at or "", default=None)
 
 
@@ -239,7 +239,7 @@ def _prefer_undamaged_replicas(
 
 def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:
     names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(short, group.volumes))}"
-    newest = _find_newest(_prefer_undamaged_replicas(state, group, candidates))
+    newest = _find_newest_replica(_prefer_undamaged_replicas(state, group, candidates))
     if newest is None:
         loss = f"No node has reported a complete replica of {names}, so it is unknown how much would be lost."
     else:
@@ -251,7 +251,7 @@ def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[Volume
     return f"{loss} Node {group.writer} {since}. If it returns, its data is a kept copy."
 
 
-def _warn_of_promotion(
+def _list_promotion_warnings(
     state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView], chosen: str
 ) -> Iterator[str]:
     if group.fence != "armed" and is_lost_or_removed(state, group.writer):
@@ -264,8 +264,8 @@ def _warn_of_promotion(
         if is_damaged(state, group.keys, copy.node_id):
             yield f"the replica on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
         yield from warn_of_move(state, group.keys, group.writer, copy.node_id)
-    newest = _find_newest(_prefer_undamaged_replicas(state, group, copies))
-    own = _find_newest([copy for copy in copies if copy.node_id == chosen])
+    newest = _find_newest_replica(_prefer_undamaged_replicas(state, group, copies))
+    own = _find_newest_replica([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:
         yield f"the replica on node {newest.node_id} is newer, with the data up to {newest.data_at}"
 

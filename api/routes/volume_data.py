@@ -14,20 +14,20 @@ from functools import partial
 import structlog
 from msgspec import Struct, field
 
-from api.admission.data_placement import may_hold, require_allowed_node
+from api.admission.data_placement import may_store_namespace_data, require_allowed_node
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
-from api.http.byte_body import Archive
+from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.stored_dumps import choose_backup, is_dump, require_loader, restore_dump
-from api.routes.volume_moves import hand_over, needs_handover, suggest_pool
+from api.routes.stored_dumps import choose_newest_backup, is_dump, require_dump_loader_app, restore_dump
+from api.routes.volume_moves import hand_over, needs_live_move, suggest_live_move
 from api.routes.wal_archive_hint import describe_newer_wal_archive
-from api.views.volume import VolumeItem, users_by_volume, volume_item
+from api.views.volume import VolumeItem, make_volume_item, map_tasks_by_volume
 from consensus.authorization.access import Access
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
@@ -36,16 +36,16 @@ from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Activity
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.queries.backups.recovery import mention_archive
-from consensus.queries.backups.undo import can_undo, describe_retention
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.backups.recovery import suggest_wal_archive
+from consensus.queries.backups.undo import describe_retention, supports_undo
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.architectures import warn_of_move
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     find_live_copy,
-    list_blocking_users,
     list_kept_copies,
-    records_copies,
+    list_tasks_blocking_replace,
+    tracks_volume_copies,
 )
 from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store import lookups
@@ -125,7 +125,7 @@ class DataAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warnings: list[str] = []
 
 
-async def confirm_writer(call: Call, volume: str) -> None:
+async def catch_up_before_volume_write(call: Call, volume: str) -> None:
     """Catch up with the Raft leader before writing files to a replicated volume. Raises Unavailable.
 
     If this node had missed a failover, the files would go to the former writer and be lost.
@@ -150,7 +150,7 @@ def require_node_id(volume: Volume) -> str:
     return volume.node_id
 
 
-def find_schedule(call: Call, name: str) -> BackupSchedule:
+def require_backup_schedule(call: Call, name: str) -> BackupSchedule:
     """Return the named backup schedule, after checking that the user has access to its namespace.
 
     Raises InvalidRequest if there is no such schedule, or PermissionDenied.
@@ -162,24 +162,24 @@ def find_schedule(call: Call, name: str) -> BackupSchedule:
     return schedule
 
 
-def find_snapshot(call: Call, volume: Volume, name: str) -> Volume:
+def require_snapshot(call: Call, volume: Volume, name: str) -> Volume:
     """Return the volume's snapshot of that name. Raises InvalidRequest."""
-    home = map_namespaces(call.state, "volumes")
+    home = make_namespace_lookup(call.state, "volumes")
     snapshot = call.state.volumes.get(find_or_make_key(home, volume.namespace, short(name)))
     if snapshot is None or not snapshot.is_snapshot_of(volume.name):
         raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {name!r}")
     return snapshot
 
 
-def _require_unused(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
+def _require_volume_unused(call: Call, volume: Volume, node_id: str | None, *, other_way: str = "") -> None:
     """Raise Conflict if containers that use the volume prevent replacing its data on `node_id`.
 
     `other_way` is text that suggests an alternative to stopping the apps, and is appended to the error message.
     """
-    name, users = volume.name, list_blocking_users(call.state, volume, node_id)
+    name, users = volume.name, list_tasks_blocking_replace(call.state, volume, node_id)
     if users and all(task.is_ended_attempt for task in users):
         argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
-        if records_copies(call.state):
+        if tracks_volume_copies(call.state):
             raise Conflict(
                 f"volume {name!r} is used by run {users[0].run}, whose next attempt is about to start: wait for it to"
                 f" finish, or delete it with `hivemind job delete {argument}`"
@@ -193,12 +193,12 @@ def _require_unused(call: Call, volume: Volume, node_id: str | None, *, other_wa
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first{other_way}")
 
 
-def _require_unchanged(call: Call, volume: Volume, node_id: str) -> None:
+def _require_volume_unchanged(call: Call, volume: Volume, node_id: str) -> None:
     """Raise Conflict if the volume was moved, deleted or mounted while the request was waiting."""
     present = call.state.volumes.get(volume.name)
     if present is None or present.node_id != volume.node_id:
         raise Conflict(f"volume {volume.name!r} was moved or deleted while the request waited: try again")
-    _require_unused(call, present, node_id)
+    _require_volume_unused(call, present, node_id)
 
 
 @asynccontextmanager
@@ -245,14 +245,14 @@ async def backup(call: Call) -> Stream:
     compression = read_compression(call)
     pieces = call.deps.volumes.backup(require_node_id(volume), volume.name, compression)
     call.note()
-    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
+    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 
 async def restore(call: Call) -> Response:
     """Replace the data of a volume with an archive."""
     volume = require_local_volume(call)
     node_id = choose_data_node(call, volume, call.query.text("node"))
-    _require_unused(call, volume, node_id)
+    _require_volume_unused(call, volume, node_id)
     fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
     return await _replace_data(call, volume, node_id, fill, "Volume restored successfully", "the restore of a file")
 
@@ -264,7 +264,7 @@ async def sync(call: Call) -> Response:
     edited files, named by their SHA-256. `hivemind stack deploy` sends it.
     """
     if not (dry_run := call.query.boolean("dry_run")):
-        await confirm_writer(call, call.path["volume_name"])
+        await catch_up_before_volume_write(call, call.path["volume_name"])
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
@@ -286,12 +286,12 @@ async def restore_stored(call: Call) -> Response:
     the app's container, so the app must be running.
     """
     volume, body = require_local_volume(call), await call.decode_body(RestoreBody)
-    schedule = find_schedule(call, body.schedule)
+    schedule = require_backup_schedule(call, body.schedule)
     node_id, backup = choose_data_node(call, volume, body.node), body.backup
     describe_reach = partial(describe_newer_wal_archive, call, volume, schedule.spec, node_id=node_id)
     if is_dump(schedule.spec, backup):
-        app = require_loader(call, schedule.spec, volume, node_id, backup)
-        backup = backup or await choose_backup(call, schedule.spec, node_id)
+        app = require_dump_loader_app(call, schedule.spec, volume, node_id, backup)
+        backup = backup or await choose_newest_backup(call, schedule.spec, node_id)
         reach = await describe_reach(backup)
         title = f"the restore of dump {backup} to volume {short(volume.name)}"
         async with lock_volume(call, volume.name, node_id, title, activity=Activity.DUMP_LOAD):
@@ -299,8 +299,8 @@ async def restore_stored(call: Call) -> Response:
         return _make_data_response(
             call, volume.name, node_id, loaded, _join_sentences(f"Dump {backup} restored", loaded.remark, reach)
         )
-    _require_unused(call, volume, node_id)
-    backup = backup or await choose_backup(call, schedule.spec, node_id)
+    _require_volume_unused(call, volume, node_id)
+    backup = backup or await choose_newest_backup(call, schedule.spec, node_id)
     fill = partial(
         call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(schedule.name, backup, volume.name)
     )
@@ -330,7 +330,7 @@ async def _replace_data(
     """
     title = f"{cause} for volume {short(volume.name)}"
     async with lock_volume(call, volume.name, node_id, title), _incoming_data_scope(call, node_id, volume.name):
-        _require_unchanged(call, volume, node_id)
+        _require_volume_unchanged(call, volume, node_id)
         note, before = describe_unreachable_data(call.state, volume), call.state.kept_copies
         try:
             done = await fill()
@@ -340,7 +340,7 @@ async def _replace_data(
                 f" `hivemind volume kept ls -n {volume.namespace}` lists earlier data that can be deleted"
             ) from error
         if volume.node_id != node_id or done.engine_name:
-            cause = cause if can_undo(call.state) else ""
+            cause = cause if supports_undo(call.state) else ""
             await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
         note = f"The previous data is kept {describe_retention(call.state, volume)}"
@@ -351,7 +351,7 @@ async def reset_volume(call: Call) -> Response:
     """Reset a volume to empty, for when its data is missing or its node is offline. No data is deleted."""
     volume = require_local_volume(call)
     message = _join_sentences(
-        "Volume starts empty.", describe_unreachable_data(call.state, volume), mention_archive(call.state, volume)
+        "Volume starts empty.", describe_unreachable_data(call.state, volume), suggest_wal_archive(call.state, volume)
     )
     await call.propose(ResetVolume(volume.name))
     return Response(Message(name=short(volume.name), message=message))
@@ -390,7 +390,7 @@ def _choose_any_node(call: Call, volume: Volume) -> str:
     """
     own = call.deps.cluster.node_id
     ready = sorted(node.id for node in call.state.nodes.values() if node.schedulable)
-    allowed = [each for each in (own, *ready) if may_hold(call.state, volume.namespace, each)]
+    allowed = [each for each in (own, *ready) if may_store_namespace_data(call.state, volume.namespace, each)]
     return next((each for each in allowed if can_have_pool(call.state, each)), next(iter(allowed), own))
 
 
@@ -413,7 +413,7 @@ async def take_snapshot(call: Call) -> Response:
 async def _copy_volume(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
     node_id = require_node_id(source)
     # The data is copied before the volume's row is created, so compute its key now.
-    name = find_or_make_key(map_namespaces(call.state, "volumes"), source.namespace, body.name)
+    name = find_or_make_key(make_namespace_lookup(call.state, "volumes"), source.namespace, body.name)
     if name in call.state.volumes:
         raise Conflict(f"volume {body.name!r} already exists")
     copy = Volume(
@@ -439,23 +439,23 @@ async def _copy_volume(call: Call, source: Volume, body: CopyBody, *, snapshot: 
 async def list_snapshots(call: Call) -> Response:
     """List the snapshots of a volume, oldest first."""
     volume, state = require_local_volume(call), call.state
-    users = users_by_volume(state)
+    users = map_tasks_by_volume(state)
     snapshots = [
         state.volumes[key] for key in state.find(lookups.VOLUMES_BY_SOURCE, volume.name) if state.volumes[key].snapshot
     ]
     snapshots.sort(key=lambda v: (v.created_at_s, v.name))
-    return await call.paginate(snapshots, lambda v: volume_item(state, v, users.get(v.name, [])))
+    return await call.paginate(snapshots, lambda v: make_volume_item(state, v, users.get(v.name, [])))
 
 
 async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
     volume, body = require_local_volume(call), await call.decode_body(RollbackBody)
-    snapshot = find_snapshot(call, volume, body.snapshot)
+    snapshot = require_snapshot(call, volume, body.snapshot)
     node_id = require_node_id(volume)
-    _require_unused(call, volume, node_id)
+    _require_volume_unused(call, volume, node_id)
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
     if snapshot.node_id != node_id:
-        if not records_copies(call.state):
+        if not tracks_volume_copies(call.state):
             raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
         fill = partial(
             call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, require_node_id(snapshot), snapshot.name)
@@ -478,12 +478,12 @@ async def move(call: Call) -> Response:
     if node.id == source:
         raise Conflict(f"volume {volume.name!r} is already on node {source}")
     require_allowed_node(call.state, volume.namespace, node.id)
-    if needs_handover(call.state, volume, node.id):
-        return await _move_in_use(call, volume, node.id)
-    _require_unused(call, volume, node.id, other_way=suggest_pool(call.state, volume))
+    if needs_live_move(call.state, volume, node.id):
+        return await _move_volume_live(call, volume, node.id)
+    _require_volume_unused(call, volume, node.id, other_way=suggest_live_move(call.state, volume))
     title = f"the move of volume {short(volume.name)}"
     async with lock_volume(call, volume.name, node.id, title), _incoming_data_scope(call, node.id, volume.name):
-        _require_unchanged(call, volume, node.id)
+        _require_volume_unchanged(call, volume, node.id)
         done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
     return _make_data_response(
@@ -496,7 +496,7 @@ async def move(call: Call) -> Response:
     )
 
 
-async def _move_in_use(call: Call, volume: Volume, node_id: str) -> Response:
+async def _move_volume_live(call: Call, volume: Volume, node_id: str) -> Response:
     others = await hand_over(call, volume, node_id)
     message = f"Volume moved from {volume.node_id}" + (f", with {', '.join(map(short, others))}" if others else "")
     try:

@@ -10,13 +10,13 @@ from typing import Literal
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.http.byte_body import Archive
+from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
 from api.http.responses import Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import confirm_writer, require_local_volume, require_node_id
+from api.routes.volume_data import catch_up_before_volume_write, require_local_volume, require_node_id
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.volume import Volume
@@ -68,7 +68,7 @@ def format_file_time(unix_s: float) -> str:
     return format_utc(min(max(unix_s, 0.0), _MAX_TIMESTAMP_S))
 
 
-def _describe(entry: FileEntry) -> VolumeFile:
+def _to_volume_file(entry: FileEntry) -> VolumeFile:
     return VolumeFile(
         name=entry.name,
         type=entry.type,
@@ -79,29 +79,29 @@ def _describe(entry: FileEntry) -> VolumeFile:
     )
 
 
-def _read_path(call: Call, parameter: str = "path") -> str:
+def _parse_path_parameter(call: Call, parameter: str = "path") -> str:
     return "/" + "/".join(split_path(call.query.text(parameter) or "/"))
 
 
 async def list_volume_files(call: Call) -> Response:
     """List a directory of a volume or a snapshot."""
-    volume, path = require_local_volume(call), _read_path(call, "directory")
+    volume, path = require_local_volume(call), _parse_path_parameter(call, "directory")
     found = await call.deps.nodes.call(require_node_id(volume), LIST_FILES, FileRequest(volume.name, path))
-    return Response(VolumeDirectory(path=path, files=list(map(_describe, found.entries)), total=found.total))
+    return Response(VolumeDirectory(path=path, files=list(map(_to_volume_file, found.entries)), total=found.total))
 
 
 async def download_volume_file(call: Call) -> Stream:
     """Download a file from a volume or a snapshot."""
-    volume, path = require_local_volume(call), _read_path(call)
+    volume, path = require_local_volume(call), _parse_path_parameter(call)
     pieces = call.deps.volumes.read_file(require_node_id(volume), volume.name, path)
     call.note(f"read {path}")
-    return Stream(Archive(pieces, call.services.closing), _OCTET_STREAM)
+    return Stream(VolumeArchiveBody(pieces, call.services.closing), _OCTET_STREAM)
 
 
 async def upload_volume_file(call: Call) -> Response:
     """Create or replace a file in a volume, which may be in use. The body is the file's contents."""
-    await confirm_writer(call, call.path["volume_name"])
-    volume, path = require_local_volume(call), _read_path(call)
+    await catch_up_before_volume_write(call, call.path["volume_name"])
+    volume, path = require_local_volume(call), _parse_path_parameter(call)
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
     request = FileRequest(
@@ -110,7 +110,7 @@ async def upload_volume_file(call: Call) -> Response:
     done = await call.deps.volumes.write_file(require_node_id(volume), request, call.pieces)
     call.note(f"wrote {path}")
     message = f"{path} was replaced; {done.remark}" if done.remark else f"{path} was created"
-    return Response(UploadedFile(file=_describe(done.entry), message=message))
+    return Response(UploadedFile(file=_to_volume_file(done.entry), message=message))
 
 
 def _is_single_file_mount(call: Call, volume: Volume, path: str) -> bool:

@@ -12,23 +12,23 @@ from api.http.errors import Conflict, Unavailable
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_copies import authorise_companions
+from api.routes.volume_copies import authorise_co_mounted_volumes
 from consensus.authorization.access import Access
 from consensus.commands import BeginHandover, CancelHandover
 from consensus.model.namespace import format_for_command, short
 from consensus.model.volume import Volume
-from consensus.queries.volumes.copy_records import list_active_users, records_copies
+from consensus.queries.volumes.copy_records import list_tasks_using_volume, tracks_volume_copies
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
-    find_companions,
+    find_comounted_volumes,
     find_group,
     is_in_pool,
-    list_with_data,
+    list_volumes_with_data_on,
 )
 from consensus.store.state import State
 
 
-def needs_handover(state: State, volume: Volume, to: str) -> bool:
+def needs_live_move(state: State, volume: Volume, to: str) -> bool:
     """Return whether the volume should be moved live, by a handover.
 
     Otherwise it is transferred as an archive, which requires stopping its apps.
@@ -36,29 +36,29 @@ def needs_handover(state: State, volume: Volume, to: str) -> bool:
     group = find_group(state, volume.name)
     if group is not None and (group.mirrors or group.handover is not None):
         return True
-    if volume.snapshot or not is_in_pool(state, volume.name) or _list_unpooled(state, volume):
+    if volume.snapshot or not is_in_pool(state, volume.name) or _list_volumes_outside_pool(state, volume):
         return False
     # An archive can also be sent to a node that has no pool or is in maintenance.
     is_possible = can_have_pool(state, to) and state.nodes[to].schedulable
-    has_data = bool(list_with_data(state, [volume.name], str(volume.node_id)))
-    return has_data and (is_possible or bool(list_active_users(state, volume.name)))
+    has_data = bool(list_volumes_with_data_on(state, [volume.name], str(volume.node_id)))
+    return has_data and (is_possible or bool(list_tasks_using_volume(state, volume.name)))
 
 
-def suggest_pool(state: State, volume: Volume) -> str:
+def suggest_live_move(state: State, volume: Volume) -> str:
     """Return advice on enabling a live move, to append to the error about a volume that is in use.
 
     The result is empty if a live move is not possible.
     """
-    names = _list_unpooled(state, volume) if records_copies(state) and not volume.snapshot else []
+    names = _list_volumes_outside_pool(state, volume) if tracks_volume_copies(state) and not volume.snapshot else []
     commands = [
         f"`hivemind volume update {format_for_command(name, state.volumes[name].namespace)} --pooled`" for name in names
     ]
     return f", or let it move while they run, after {' and '.join(commands)}" if commands else ""
 
 
-def _list_unpooled(state: State, volume: Volume) -> list[str]:
+def _list_volumes_outside_pool(state: State, volume: Volume) -> list[str]:
     """List the volumes whose data is outside the storage pool, among `volume` and the volumes mounted with it."""
-    names = list_with_data(state, find_companions(state, volume.name), str(volume.node_id))
+    names = list_volumes_with_data_on(state, find_comounted_volumes(state, volume.name), str(volume.node_id))
     return [name for name in names if not is_in_pool(state, name)]
 
 
@@ -72,7 +72,7 @@ async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
     Raises:
         ApiError: the move was refused, abandoned or cancelled, or this daemon is stopping.
     """
-    authorise_companions(call, volume)
+    authorise_co_mounted_volumes(call, volume)
     await call.propose(BeginHandover(volume.name, to))
     replica, name = call.deps.replica, short(volume.name)
     group = find_group(replica.state, volume.name)
@@ -97,7 +97,7 @@ async def cancel_volume_move(call: Call) -> Response:
     The volume stays on its current node, and any apps that the move had stopped restart there.
     """
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
-    authorise_companions(call, volume)
+    authorise_co_mounted_volumes(call, volume)
     name, group = short(volume.name), find_group(call.state, volume.name)
     if group is None or group.handover is None:
         raise Conflict(f"volume {name!r} is not being moved")

@@ -12,8 +12,14 @@ from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.earlier_backups import warn_about_earlier_backups
-from api.routes.stored_dumps import choose_backup, is_dump
-from api.routes.volume_data import choose_data_node, find_schedule, find_snapshot, require_local_volume, require_node_id
+from api.routes.stored_dumps import choose_newest_backup, is_dump
+from api.routes.volume_data import (
+    choose_data_node,
+    require_backup_schedule,
+    require_local_volume,
+    require_node_id,
+    require_snapshot,
+)
 from api.routes.wal_archive_hint import describe_newer_wal_archive
 from consensus.authorization.access import Access
 from consensus.commands import DeleteKeptCopy, UndoVolume
@@ -21,16 +27,16 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import short
 from consensus.model.operation import Step
-from consensus.model.quantity import duration_text, size_text
+from consensus.model.quantity import format_duration, format_size
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import mention_archive
-from consensus.queries.backups.undo import can_undo, describe_retention, find_undo, get_undo_s
+from consensus.queries.backups.recovery import suggest_wal_archive
+from consensus.queries.backups.undo import describe_retention, find_undo_copy, get_undo_retention_s, supports_undo
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     find_live_copy,
     is_lost_or_removed,
-    list_active_users,
-    records_copies,
+    list_tasks_using_volume,
+    tracks_volume_copies,
 )
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.gateway import EXPLAIN_NO_UNDO_COPY, UNDO_SYNC, UndoSyncRequest
@@ -70,7 +76,7 @@ class ReplacementAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-class _Source(Struct, frozen=True):
+class _ReplacementSource(Struct, frozen=True):
     """The backup, snapshot or retained copy that would replace a volume's data.
 
     Attributes:
@@ -98,16 +104,16 @@ async def preview_replacement(call: Call) -> Response:
     volume, order = require_local_volume(call), call.query.text("by") or "restore"
     if order not in _OPERATIONS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_OPERATIONS)}, got {order[:20]!r}")
-    source, state, sentences = await _find_source(call, volume, order), call.state, []
+    source, state, sentences = await _find_replacement_source(call, volume, order), call.state, []
     copy = find_live_copy(state, volume.name, volume.node_id)
     has_data = volume.node_id is not None and (copy is None or copy.status == "present")
     lack = "" if source is None else source.lack
-    if not records_copies(state):
+    if not tracks_volume_copies(state):
         lack = "not all nodes are upgraded yet"
-    elif can_undo(state) and not get_undo_s(state):
+    elif supports_undo(state) and not get_undo_retention_s(state):
         lack = "the setting volumes.undo_s is 0"
     if source is not None:
-        age = duration_text(max(1.0, call.now_s - source.at_s))
+        age = format_duration(max(1.0, call.now_s - source.at_s))
         sentences.append(f"{source.title} is from {format_utc(source.at_s)[:16].replace('T', ' ')} UTC, {age} ago.")
     if absent := describe_unreachable_data(state, volume):
         sentences.append(absent)
@@ -121,7 +127,7 @@ async def preview_replacement(call: Call) -> Response:
     if source is not None:
         sentences.append(source.reach)
     elif absent or not has_data:
-        sentences.append(mention_archive(state, volume))
+        sentences.append(suggest_wal_archive(state, volume))
     answer = ReplacementAnswer(
         name=short(volume.name),
         namespace=volume.namespace,
@@ -134,34 +140,40 @@ async def preview_replacement(call: Call) -> Response:
     return Response(answer)
 
 
-async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None:
+async def _find_replacement_source(call: Call, volume: Volume, order: str) -> _ReplacementSource | None:
     """Return the source of the data that the requested operation (`order`: restore, rollback, reset or undo) would put
     into the volume.
 
     Returns None for a reset, and for a restore from an uploaded file. Raises ApiError or VolumeError.
     """
     if order == "undo":
-        copy, apps = _require_undo(call, volume, call.query.text("kept_copy")), _list_apps(call, volume)
-        size = "" if copy.size is None else f" ({size_text(copy.size.size_bytes)})"
+        copy, apps = (
+            _require_undo_copy(call, volume, call.query.text("kept_copy")),
+            _format_apps_using_volume(call, volume),
+        )
+        size = "" if copy.size is None else f" ({format_size(copy.size.size_bytes)})"
         what = "copy of the changed files" if copy.is_partial else "data"
         title, remark = f"The {what} from before {copy.undo and copy.undo.cause}{size}", f"The undo restarts {apps}."
-        return _Source(copy.id, title, copy.kept_at_s, remark=apps and remark, is_partial=copy.is_partial)
+        return _ReplacementSource(copy.id, title, copy.kept_at_s, remark=apps and remark, is_partial=copy.is_partial)
     if order == "rollback":
-        snapshot = find_snapshot(call, volume, call.query.text("snapshot") or "")
-        return _Source(short(snapshot.name), f"Snapshot {short(snapshot.name)}", snapshot.created_at_s)
+        snapshot = require_snapshot(call, volume, call.query.text("snapshot") or "")
+        return _ReplacementSource(short(snapshot.name), f"Snapshot {short(snapshot.name)}", snapshot.created_at_s)
     if order == "reset" or (schedule := call.query.text("schedule")) is None:
         return None
-    spec, node_id = find_schedule(call, schedule).spec, choose_data_node(call, volume, call.query.text("node"))
-    backup = call.query.text("backup") or await choose_backup(call, spec, node_id)
+    spec, node_id = (
+        require_backup_schedule(call, schedule).spec,
+        choose_data_node(call, volume, call.query.text("node")),
+    )
+    backup = call.query.text("backup") or await choose_newest_backup(call, spec, node_id)
     if (name := parse_name(backup)) is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
     reach = await describe_newer_wal_archive(call, volume, spec, backup, node_id)
     if not call.query.text("backup") and not (name.line and name.line == volume.restored_line):
         # Size alone does not reveal a backup of an empty volume: a new database is as large as one with a few rows.
-        others = await warn_about_earlier_backups(call, find_schedule(call, schedule), unless_like=name)
+        others = await warn_about_earlier_backups(call, require_backup_schedule(call, schedule), unless_like=name)
         reach = f"{reach} Note that {others}.".lstrip() if others else reach
     if not is_dump(spec, backup):
-        return _Source(backup, "The backup", name.began_s, reach=reach)
+        return _ReplacementSource(backup, "The backup", name.began_s, reach=reach)
     lack = ""
     if node_id == volume.node_id and (copy_now := find_live_copy(call.state, volume.name, node_id)):
         try:
@@ -171,26 +183,28 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
                 else ""
             )
         except VolumeUnreachable as error:
-            lack = str(error) if can_undo(call.state) else "not all nodes are upgraded yet"
-    return _Source(
+            lack = str(error) if supports_undo(call.state) else "not all nodes are upgraded yet"
+    return _ReplacementSource(
         backup, "The dump", name.began_s, lack, "What apps write during the restore is permanently lost.", reach
     )
 
 
-def _require_undo(call: Call, volume: Volume, copy_id: str | None) -> KeptCopy:
-    copy = find_undo(call.state, volume) if copy_id is None else call.state.kept_copies.get(copy_id)
+def _require_undo_copy(call: Call, volume: Volume, copy_id: str | None) -> KeptCopy:
+    copy = find_undo_copy(call.state, volume) if copy_id is None else call.state.kept_copies.get(copy_id)
     if copy is not None and copy.volume == volume.name:
         return copy
     if copy_id is not None:
         raise InvalidRequest(f"kept_copy: expected a kept copy of volume {short(volume.name)!r}, got {copy_id[:40]!r}")
     raise Conflict(
         f"volume {volume.name!r} has nothing to undo: no restore, rollback or deploy has replaced its data in"
-        f" the last {duration_text(get_undo_s(call.state))}"
+        f" the last {format_duration(get_undo_retention_s(call.state))}"
     )
 
 
-def _list_apps(call: Call, volume: Volume) -> str:
-    return ", ".join(sorted({short(task.app) for task in list_active_users(call.state, volume.name) if not task.run}))
+def _format_apps_using_volume(call: Call, volume: Volume) -> str:
+    return ", ".join(
+        sorted({short(task.app) for task in list_tasks_using_volume(call.state, volume.name) if not task.run})
+    )
 
 
 async def undo_volume(call: Call) -> Response:
@@ -202,7 +216,7 @@ async def undo_volume(call: Call) -> Response:
     """
     volume = require_local_volume(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
-    copy, apps = _require_undo(call, volume, body.kept_copy), _list_apps(call, volume)
+    copy, apps = _require_undo_copy(call, volume, body.kept_copy), _format_apps_using_volume(call, volume)
     async with lock_volume(call, volume.name, copy.node_id, f"the undo of volume {short(volume.name)}", step=Step.UNDO):
         if copy.is_partial:
             await _revert_files(call, volume, copy)

@@ -7,7 +7,7 @@ from typing import Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -15,17 +15,17 @@ from api.resources.listing import Listing
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
-from api.specs.mirror_warnings import warn_of_policy, warn_of_size
-from api.views.replication import make_replication
-from api.views.volume import VolumeItem, volume_item
+from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, parse_replication_policy
+from api.specs.mirror_warnings import warn_of_replication_policy, warn_of_unenforced_size
+from api.views.replication import make_replication_view
+from api.views.volume import VolumeItem, make_volume_item
 from consensus.authorization.access import Access
 from consensus.commands import CreateVolume, DeleteVolume
 from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.quantity import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.copy_records import describe_unreachable_data
 from consensus.queries.volumes.volume_groups import make_default_policy
 from consensus.store.names import find_or_make_key
@@ -75,10 +75,10 @@ _MAYBE_FENCED = (
 )
 
 
-def _make_item(context: ReadContext, key: str) -> VolumeItem:
+def _make_volume_item(context: ReadContext, key: str) -> VolumeItem:
     state, volume, users = context.state, context.state.volumes[key], context.volume_users
-    replication = make_replication(state, volume, users, context.mirrors.read, with_zones=context.sees_nodes)
-    item = volume_item(state, volume, users.get(key, []), replication)
+    replication = make_replication_view(state, volume, users, context.mirrors.read, with_zones=context.sees_nodes)
+    item = make_volume_item(state, volume, users.get(key, []), replication)
     if replication is None or not replication.fenced or context.cluster.leader_id is not None:
         return item
     # Without a leader the state may be stale, and the write lease of the volume's node may have expired.
@@ -91,14 +91,14 @@ VOLUME = ResourceType(
     plural="volumes",
     permission="volumes:read",
     table="volumes",
-    item=_make_item,
+    item=_make_volume_item,
     listing=Listing("volumes", VolumeItem),
 )
 
 
 async def create(call: Call) -> Response:
     """Create a volume."""
-    body = await call.place_new_row(await call.decode_body(CreateBody))
+    body = await call.resolve_new_namespace(await call.decode_body(CreateBody))
     volume = Volume(
         name=body.name,
         namespace=body.namespace,
@@ -113,18 +113,24 @@ async def create(call: Call) -> Response:
         mount_options=body.mount_options,
         without_quota=body.without_quota,
     )
-    refuse_problems(volume.problems())
-    policy = read_policy(body, volume, make_default_policy(call.state, body.name))
+    raise_for_problems(volume.problems())
+    policy = parse_replication_policy(body, volume, make_default_policy(call.state, body.name))
     if volume.is_remote and not call.author.may_change_nodes and call.state.feature_level >= GUARDED_SERVERS:
         volume = replace(volume, access=ServerAccess(guarded=True))
-    await call.propose(CreateVolume(volume=_seal_passwords(call, volume), policy=policy))
-    created = call.state.volumes.get(find_or_make_key(map_namespaces(call.state, "volumes"), body.namespace, body.name))
-    warnings = [] if created is None else warn_of_policy(call.state, created, sees_nodes=call.read_context.sees_nodes)
-    warnings += [] if created is None else warn_of_size(call.state, created.name)
+    await call.propose(CreateVolume(volume=_encrypt_mount_passwords(call, volume), policy=policy))
+    created = call.state.volumes.get(
+        find_or_make_key(make_namespace_lookup(call.state, "volumes"), body.namespace, body.name)
+    )
+    warnings = (
+        []
+        if created is None
+        else warn_of_replication_policy(call.state, created, sees_nodes=call.read_context.sees_nodes)
+    )
+    warnings += [] if created is None else warn_of_unenforced_size(call.state, created.name)
     return Response(VolumeChanged(name=body.name, message="Volume created successfully", warnings=warnings), status=201)
 
 
-def _seal_passwords(call: Call, volume: Volume) -> Volume:
+def _encrypt_mount_passwords(call: Call, volume: Volume) -> Volume:
     """Return `volume` with the passwords in its mount options encrypted.
 
     This keeps the plaintext out of the Raft log and backups.

@@ -10,7 +10,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSpec
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import format_archive_restore, mention_archive
+from consensus.queries.backups.recovery import format_archive_restore, suggest_wal_archive
 from consensus.queries.volumes.databases import list_readable_archives, list_volume_databases
 from runtime.databases.services import RANGES
 from runtime.volumes.backups.names import parse_name
@@ -42,7 +42,7 @@ async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpe
     later = [each for each in (found.ranges if found else ()) if each.last_s > name.began_s]
     meant = [each for each in later if each.is_latest] or [each for each in later if each.line == name.line]
     if not meant:
-        return mention_archive(state, volume) if found is None or found.problems else ""
+        return suggest_wal_archive(state, volume) if found is None or found.problems else ""
     best = max(meant, key=lambda each: each.last_s)
     until = f"{format_utc(best.last_s)[:19]}Z"
     command = format_archive_restore(database.app, volume.namespace, to=until, history=best.history)

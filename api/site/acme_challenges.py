@@ -11,7 +11,7 @@ from api.http.responses import Reply, make_reply
 from consensus.replica.acme_challenges import AcmeChallenges
 
 
-async def respond(challenges: AcmeChallenges, request: Request) -> Reply:
+async def serve_acme_challenge(challenges: AcmeChallenges, request: Request) -> Reply:
     """Return the response to an ACME challenge. Raises NotFound, MethodNotAllowed."""
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})

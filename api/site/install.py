@@ -10,11 +10,11 @@ from collections.abc import Sequence
 
 from api.deps import Deps
 from api.http.errors import InvalidRequest, MethodNotAllowed, PermissionDenied
-from api.http.proxies import came_by_domain, find_client_address, find_client_scheme
+from api.http.proxies import came_via_api_domain, find_client_address, find_client_scheme
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
 from api.interfaces.installer import Installer
-from consensus.queries.nodes.machine_progress import STAGES, find_reporting_machine, plan_progress
+from consensus.queries.nodes.machine_progress import STAGES, find_reporting_machine, plan_progress_update
 from runtime.user_urls import Network
 
 SCRIPT = "/install"
@@ -26,7 +26,7 @@ _HOST = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?")
 _NONCE = re.compile(r"[0-9a-f]{32,64}")
 
 
-async def respond(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
+async def serve_installer(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
     """Serve the install script (`SCRIPT`) or the Hivemind download (`PROGRAM`).
 
     Raises InvalidRequest, MethodNotAllowed or `consensus.errors.Unavailable`.
@@ -37,7 +37,7 @@ async def respond(installer: Installer, request: Request, trusted_proxies: Seque
         host = request.headers.get("host", "")
         if _HOST.fullmatch(host) is None:
             raise InvalidRequest(f"the header Host: expected a name or an address, got {host!r}")
-        if came_by_domain(request.scope):
+        if came_via_api_domain(request.scope):
             # The script pins the cluster's CA and joins on the peer port. The domain may offer neither, so use the
             # node's own address.
             script = installer.script_for_own_address()
@@ -57,7 +57,7 @@ async def respond(installer: Installer, request: Request, trusted_proxies: Seque
     return Reply(200, headers, b"" if request.method == "HEAD" else program.body)
 
 
-async def record_progress(deps: Deps, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
+async def record_install_progress(deps: Deps, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
     """Record a new cloud machine's installation progress, and respond with the machine's source address.
 
     Raises InvalidRequest, MethodNotAllowed, PermissionDenied or `consensus.errors.Unavailable`.
@@ -73,7 +73,7 @@ async def record_progress(deps: Deps, request: Request, trusted_proxies: Sequenc
     machine = find_reporting_machine(deps.replica.state, stage=stage, text=text, proof=proof)
     if machine is None:
         raise PermissionDenied("proof: expected a keyed hash by the join token of a cloud machine")
-    if (report := plan_progress(deps.replica.state, machine, STAGES[stage], text)) is not None:
+    if (report := plan_progress_update(deps.replica.state, machine, STAGES[stage], text)) is not None:
         await deps.proposer.propose(report)
     address = find_client_address(request.scope, trusted_proxies)
     return make_reply(200, address.encode(), "text/plain; charset=utf-8", {"Cache-Control": "no-store"})

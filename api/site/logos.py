@@ -21,7 +21,7 @@ _HEADERS = {
 }
 
 
-async def respond(services: Services, request: Request) -> Reply | None:
+async def serve_logo(services: Services, request: Request) -> Reply | None:
     """Serve the requested logo. Return None for other paths and for a wrong key. Raises ApiError."""
     parts = request.path.split("/")
     if len(parts) != 5 or parts[1] != "logos" or request.method not in ("GET", "HEAD"):
@@ -36,7 +36,7 @@ async def respond(services: Services, request: Request) -> Reply | None:
         return None
     from api.stacks.catalog import logo_files, logos
 
-    data = await services.get_shared(logos.Logos).read(services, source, parts[4])
+    data = await services.get_shared(logos.LogoCache).read(services, source, parts[4])
     if (media_type := logo_files.detect_media_type(data)) is None:
         raise NotFound(f"this node has no logo of template {parts[4]!r}")
     return make_reply(200, data, media_type, dict(_HEADERS))

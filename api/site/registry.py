@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 
 import trio
 
-from api.admission.pipeline_runs import authorise_request
+from api.admission.pipeline_runs import authorise_run_request
 from api.auth.authenticator import parse_basic
 from api.auth.identity import Identity
 from api.dispatch.dispatcher import Caller, Dispatcher
@@ -33,7 +33,7 @@ def is_registry_path(path: str) -> bool:
     return path == "/v2" or path.startswith("/v2/")
 
 
-async def respond(dispatcher: Dispatcher, request: Request, caller: Caller) -> Reply:
+async def serve_registry_http(dispatcher: Dispatcher, request: Request, caller: Caller) -> Reply:
     """Serve an HTTP request from a registry client. Errors are returned as registry error responses."""
     try:
         query = request.parse_query().values
@@ -83,21 +83,21 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
     elif request.method != "PATCH":
         # Catch up for reads too: a failed pull is not retried, and one extra round trip is cheap compared with an
         # image.
-        await dispatcher.services.catch_up.prepare_leaderless()
-    authorization = _convert_token_login(request.headers.get("authorization"))
+        await dispatcher.services.catch_up.catch_up_best_effort()
+    authorization = _convert_basic_to_bearer(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
-    authorise_request(identity, "the registry")
-    identity.require_enrolled()
+    authorise_run_request(identity, "the registry")
+    identity.require_second_factor()
     # A push sends several requests per layer, so only the final manifest upload counts against the rate limit.
     cost = int(is_manifest_push)
     dispatcher.admit(caller, "writes", cost=cost)
     dispatcher.charge(caller, identity, "writes", cost=cost)
     return await registry(
-        request, _make_caller(identity, caller.address, request, dispatcher.services.deps.replica.state)
+        request, _make_registry_caller(identity, caller.address, request, dispatcher.services.deps.replica.state)
     )
 
 
-def _convert_token_login(authorization: str | None) -> str | None:
+def _convert_basic_to_bearer(authorization: str | None) -> str | None:
     """Convert Basic credentials whose password is a token to a Bearer header. Other headers are unchanged.
 
     Raises AuthenticationFailed.
@@ -106,7 +106,7 @@ def _convert_token_login(authorization: str | None) -> str | None:
     return f"Bearer {given[1]}" if given is not None and given[0] == TOKEN_USER else authorization
 
 
-def _make_caller(identity: Identity, address: str, request: RegistryRequest, state: State) -> RegistryCaller:
+def _make_registry_caller(identity: Identity, address: str, request: RegistryRequest, state: State) -> RegistryCaller:
     def origin(image: str) -> Origin:
         namespaces = identity.reach(PUSH).namespaces
         reach = () if namespaces is None else (Reach(PUSH.permission, tuple(sorted(namespaces))),)

@@ -49,7 +49,7 @@ class LazyFiles:
         return self._files
 
 
-def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
+def _make_csp_header(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
     """Return the Content Security Policy for a file.
 
     `members` returns the origins of all nodes. A single-page app fails over to another node when the node that served
@@ -67,7 +67,7 @@ def _make_policy(file: StaticFile, members: Callable[[], Iterable[str]]) -> str:
     return "; ".join(f"{name} {values}" for name, values in {**parts, **changed}.items())
 
 
-def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
+def _find_static_file(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
     """Return the file at `path`, falling back to the single-page app at the path's first segment."""
     file = files.get(path)
     if file is None:
@@ -76,7 +76,7 @@ def _find(files: Mapping[str, StaticFile], path: str) -> StaticFile | None:
     return file
 
 
-def respond(
+def serve_static_file(
     files: Mapping[str, StaticFile], request: Request, members: Callable[[], Iterable[str]] = tuple
 ) -> Reply | None:
     """Serve the requested static file, or return None if there is no such file.
@@ -87,12 +87,12 @@ def respond(
     Raises:
         MethodNotAllowed: the method is neither GET nor HEAD.
     """
-    file = _find(files, request.path)
+    file = _find_static_file(files, request.path)
     if file is None:
         return None
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})
-    body, policy = file.body, _make_policy(file, members)
+    body, policy = file.body, _make_csp_header(file, members)
     if file.app:
         # Relative links work at any depth, also behind a proxy that adds a prefix.
         body = body.replace(_BASE, b'<base href="%s">' % (b"../" * (request.path.count("/") - 1) or b"./"))
@@ -105,11 +105,11 @@ def respond(
         "Referrer-Policy": "no-referrer",
         "X-Content-Type-Options": "nosniff",
     }
-    if etags.matches(request.headers.get("if-none-match"), tag):
+    if etags.matches_if_none_match(request.headers.get("if-none-match"), tag):
         return Reply(304, headers, b"")
     if len(body) >= compression.MIN_BYTES and file.content_type.startswith(("text/", "image/svg")):
         headers["Vary"] = "Accept-Encoding"
-        coding = compression.choose(request.headers.get("accept-encoding"))
+        coding = compression.choose_content_coding(request.headers.get("accept-encoding"))
         if coding is not None:
             body = _compressed(body, coding)
             headers |= {"Content-Encoding": coding, "ETag": f"W/{tag}"}

@@ -7,22 +7,22 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from api.deps import ImageVolumes
 from api.dispatch.call import Call
 from api.specs.parallel_image_lookup import run_for_each
-from consensus.apply.rollout import must_roll, target_spec
+from consensus.apply.rollout import compute_target_spec, needs_rolling_update
 from consensus.log.features import ANONYMOUS_VOLUMES
-from consensus.model.anonymous_volume import containers_of, keeps_image_volumes
+from consensus.model.anonymous_volume import keeps_image_volumes, map_containers_by_name
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment
 from consensus.model.image import pinned
 from consensus.model.namespace import short
 from consensus.model.strategy import Strategy
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
-from consensus.store.anonymous_volumes import describe_loss, describe_unused
+from consensus.queries.namespaces import make_namespace_lookup
+from consensus.store.anonymous_volumes import warn_about_data_loss_risk, warn_about_unmounted_data
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-async def warn_of_loss(call: Call, before: State, specs: Iterable[WorkloadSpec]) -> list[str]:
+async def warn_of_anonymous_volumes(call: Call, before: State, specs: Iterable[WorkloadSpec]) -> list[str]:
     """Return a warning for each app that gets new anonymous volumes, as far as is known before the app runs.
 
     An image's `VOLUME` paths are known if this node has the image, or from the app's current replicas. `before` is the
@@ -32,22 +32,22 @@ async def warn_of_loss(call: Call, before: State, specs: Iterable[WorkloadSpec])
     images = {
         (pinned(container.image, container.image_digest), spec.namespace)
         for spec in filter(keeps_image_volumes, apps)
-        for container in containers_of(spec).values()
+        for container in map_containers_by_name(spec).values()
     }
     found = await _find_image_volumes(call.deps.image_volumes, images)
     state, warnings = call.state, []
     for spec in apps:
         paths = {
             name: known
-            for name, container in containers_of(spec).items()
+            for name, container in map_containers_by_name(spec).items()
             if (known := found.get((pinned(container.image, container.image_digest), spec.namespace))) is not None
         }
-        key = find_or_make_key(map_namespaces(state, "apps"), spec.namespace, short(spec.name))
-        warnings.append(describe_unused(state, key, spec, paths))
+        key = find_or_make_key(make_namespace_lookup(state, "apps"), spec.namespace, short(spec.name))
+        warnings.append(warn_about_unmounted_data(state, key, spec, paths))
         is_kept, app = state.feature_level >= ANONYMOUS_VOLUMES, before.apps.get(key)
-        loss = describe_loss(state, key, spec, paths, is_kept=is_kept)
+        loss = warn_about_data_loss_risk(state, key, spec, paths, is_kept=is_kept)
         # Warn only once. The app's details and its stack's failure impact report keep showing it.
-        is_known = is_kept and app is not None and loss == describe_loss(state, key, app.spec, paths)
+        is_known = is_kept and app is not None and loss == warn_about_data_loss_risk(state, key, app.spec, paths)
         warnings.append("" if is_known else loss)
     return list(filter(None, warnings))
 
@@ -64,16 +64,20 @@ async def _find_image_volumes(
     return found
 
 
-def warn_of_strategy(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
+def warn_of_forced_rolling_update(state: State, requested: Strategy, deployment: Deployment) -> list[str]:
     """Warn if anonymous volumes force a deployment to use a rolling update instead of the `requested` strategy.
 
     New replicas inherit the anonymous volumes of the old ones, so the two cannot run side by side.
     """
     app = state.apps.get(deployment.app)
-    if app is None or deployment.in_place or not must_roll(state, app, target_spec(app, deployment), requested):
+    if (
+        app is None
+        or deployment.in_place
+        or not needs_rolling_update(state, app, compute_target_spec(app, deployment), requested)
+    ):
         return []
     return [
-        f"update_strategy.{requested.side_by_side} does not apply: the new replicas of {short(deployment.app)} need"
+        f"update_strategy.{requested.overlap_setting} does not apply: the new replicas of {short(deployment.app)} need"
         " the anonymous volumes of the old ones, so each old replica stops before its replacement starts; with"
         " `image_volumes: discard`, new replicas start beside the old ones, without their data"
     ]

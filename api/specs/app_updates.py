@@ -8,28 +8,30 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.http.errors import InternalError
 from api.specs import image_pins
-from api.specs.anonymous_data import warn_of_loss, warn_of_strategy
+from api.specs.anonymous_data import warn_of_anonymous_volumes, warn_of_forced_rolling_update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
-from api.specs.image_pins import Pins
+from api.specs.image_pins import ResolvedDigests
 from api.specs.retained_digests import RunningImages, changes_only_routes, is_from_catalog
 from consensus.commands import CreateDeployment
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
 from consensus.model.strategy import Strategy
 from consensus.outcomes import Recorded
-from consensus.queries.volumes.writers import describe_broken_limit
+from consensus.queries.volumes.writers import warn_of_violated_update_limit
 
 
-class Update(Struct, frozen=True):
+class AppUpdateResult(Struct, frozen=True):
     """The result of updating an app. `warnings` lists what could not be done as requested."""
 
     deployment_id: str
     warnings: list[str]
 
 
-async def pin_images(call: Call, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False) -> tuple[AppSpec, Pins]:
+async def pin_images(
+    call: Call, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False
+) -> tuple[AppSpec, ResolvedDigests]:
     """Resolve the images of `spec` to digests. Return the pinned spec, and the digests for its hooks.
 
     `pulls` says whether the user asked to pull new images.
@@ -46,10 +48,14 @@ async def pin_images(call: Call, spec: AppSpec, before: AppSpec | None, *, pulls
     pins = await image_pins.resolve(call, tags, spec.namespace, before)
     pinned = running.pin(spec, pins.resolved | kept, retries=pulls)
     spec = pinned if before is None else await keep_digests_if_identical(call, spec, pinned, before)
-    return spec, image_pins.share_digests(Pins(pins.resolved, [*pins.warnings, *warnings, *running.warnings]), spec)
+    return spec, image_pins.add_spec_digests(
+        ResolvedDigests(pins.resolved, [*pins.warnings, *warnings, *running.warnings]), spec
+    )
 
 
-async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False) -> Update:
+async def update(
+    call: Call, name: str, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False
+) -> AppUpdateResult:
     """Replace the spec of the app with the key `name`. Raises ApiError."""
     authorise_data_access(call, spec)
     spec, pins = await pin_images(call, replace(spec, name=name), before, pulls=pulls)
@@ -58,8 +64,8 @@ async def update(call: Call, name: str, spec: AppSpec, before: AppSpec | None, *
     state = call.state
     recorded = await record_deployment(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
-    warnings += [*list_engine_warnings(call, spec), *await warn_of_loss(call, state, [spec])]
-    return Update(recorded.deployment_id, warnings)
+    warnings += [*list_engine_warnings(call, spec), *await warn_of_anonymous_volumes(call, state, [spec])]
+    return AppUpdateResult(recorded.deployment_id, warnings)
 
 
 async def record_deployment(call: Call, command: CreateDeployment) -> Recorded:
@@ -69,9 +75,17 @@ async def record_deployment(call: Call, command: CreateDeployment) -> Recorded:
     return outcome
 
 
-def list_update_warnings(call: Call, recorded: Recorded, pins: Pins, requested: Strategy | None = None) -> list[str]:
+def list_update_warnings(
+    call: Call, recorded: Recorded, pins: ResolvedDigests, requested: Strategy | None = None
+) -> list[str]:
     """Return warnings about unresolved images, and about parts of the `requested` strategy that cannot be met."""
     deployment, app = call.state.deployments.get(recorded.deployment_id), call.state.apps.get(recorded.app)
-    broken = "" if deployment is None or app is None else describe_broken_limit(call.state, app, deployment.strategy)
-    replaced = [] if deployment is None else warn_of_strategy(call.state, requested or deployment.strategy, deployment)
+    broken = (
+        "" if deployment is None or app is None else warn_of_violated_update_limit(call.state, app, deployment.strategy)
+    )
+    replaced = (
+        []
+        if deployment is None
+        else warn_of_forced_rolling_update(call.state, requested or deployment.strategy, deployment)
+    )
     return [*pins.warnings, *call.image_warnings, *([broken] if broken else []), *replaced]

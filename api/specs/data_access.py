@@ -7,7 +7,7 @@ requires permission to read it.
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from consensus.authorization.access import Access
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
@@ -19,7 +19,7 @@ def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:
         return
     usable = {name for namespace, name in call.usable_secrets if namespace == spec.namespace}
     secrets = {mount.name.removeprefix(f"{spec.namespace}/") for mount in data_uses.list_data_mounts(spec, "secrets")}
-    if secrets - usable or any(data_uses.list_route_logins(spec)):
-        call.identity.authorise_in(get_read_need("secrets"), spec.namespace)
+    if secrets - usable or any(data_uses.list_basic_auth_secrets(spec)):
+        call.identity.authorise_in(get_read_permission("secrets"), spec.namespace)
     if any(data_uses.list_data_mounts(spec, "config_files")):
-        call.identity.authorise_in(get_read_need("config_files"), spec.namespace)
+        call.identity.authorise_in(get_read_permission("config_files"), spec.namespace)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from api.dispatch.call import Call
 from api.specs.port_warnings import warn_of_host_mode
-from api.views.guard_warnings import warn_of_placement
+from api.views.guard_warnings import warn_of_unenforced_placement
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import PROCESS, list_ignored_by_process_engine
 from consensus.model.namespace import short
@@ -20,13 +20,13 @@ from consensus.queries.runnable_images import explain_unrunnable_image
 
 def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
     """Return the engine, placement and port warnings for running `spec` on the current nodes."""
-    ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_placement(call.state, [spec])]
-    of_ports = [*warn_of_domain_ports(call, [spec]), *warn_of_host_mode(call.state, [spec])]
+    ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_unenforced_placement(call.state, [spec])]
+    of_ports = [*warn_of_domain_port_conflicts(call, [spec]), *warn_of_host_mode(call.state, [spec])]
     of_image = filter(None, [explain_unrunnable_image(call.state, spec)])
-    return [*of_image, *_warn_of_stored_variables(call, spec), *ignored, *of_ports]
+    return [*of_image, *_warn_of_secret_env_variables(call, spec), *ignored, *of_ports]
 
 
-def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
+def warn_of_domain_port_conflicts(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]:
     """Warn if an app or a service publishes a port that the nodes need for serving domains.
 
     The check applies only if one of `specs` has a route with a domain.
@@ -40,7 +40,7 @@ def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]
 
         The cluster state still lists the ports that this change removes.
         """
-        key = call.state.find_publisher(PublishedPort(port, "tcp"))
+        key = call.state.find_app_publishing_port(PublishedPort(port, "tcp"))
         app = None if key is None else call.state.apps.get(key)
         coming = None if app is None else apps.get((app.spec.namespace, short(app.name)))
         return key if coming is None or (port, "tcp") in coming.published_addresses else None
@@ -72,7 +72,7 @@ def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[
     return warnings
 
 
-def _warn_of_stored_variables(call: Call, spec: WorkloadSpec) -> list[str]:
+def _warn_of_secret_env_variables(call: Call, spec: WorkloadSpec) -> list[str]:
     """Warn about secrets passed as environment variables, which container engines store on disk."""
     variables = sorted(
         {short(mount.name) for mount in data_uses.list_data_mounts(spec, "secrets") if mount.env is not None}

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from api.deps import CompareImages
 from api.dispatch.call import Call
-from api.specs.image_pins import Pins, W, list_unresolved_images, unpin
-from consensus.apply.naming import as_written
+from api.specs.image_pins import ResolvedDigests, W, list_unresolved_images, strip_image_digests
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.rollout import are_replicas_compatible
-from consensus.model.anonymous_volume import upgraded
+from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import AppSpec
 from consensus.model.architecture import architecture
 from consensus.model.image_pin import digests_by_image
@@ -50,16 +50,19 @@ async def keep_digests_if_identical(call: Call, requested: W, pinned: W, stored:
     moved = {tag: running[tag] for tag in tags if tag in running and found[tag].digest not in ("", running[tag].digest)}
     if not moved or not all(old.digest for old in moved.values()):
         return pinned
-    architectures = list_architectures(state, stored, may_move=not _keeps_replicas(state, stored, requested))
+    architectures = list_architectures(state, stored, may_move=not _update_keeps_replicas(state, stored, requested))
     for tag, old in moved.items():
         if not await call.deps.compare_images(tag, stored.namespace, old.digest, found[tag].digest, architectures):
             return pinned
-    return Pins({tag: found[tag] for tag in tags} | moved, []).pin_spec(requested)
+    return ResolvedDigests({tag: found[tag] for tag in tags} | moved, []).pin_spec(requested)
 
 
-def _keeps_replicas(state: State, stored: WorkloadSpec, requested: WorkloadSpec) -> bool:
+def _update_keeps_replicas(state: State, stored: WorkloadSpec, requested: WorkloadSpec) -> bool:
     """Return whether the update would leave the replicas running, ignoring image digests."""
     if not (isinstance(stored, AppSpec) and isinstance(requested, AppSpec)):
         return False
-    before, after = (replace(upgraded(unpin(spec)), name="") for spec in (as_written(state, stored), requested))
+    before, after = (
+        replace(upgrade_legacy_volumes(strip_image_digests(spec)), name="")
+        for spec in (to_user_facing_spec(state, stored), requested)
+    )
     return are_replicas_compatible(state, before, after)

@@ -3,7 +3,7 @@
 The digest is stored with the spec, so that all replicas run the same image, whenever and wherever they start. Images
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
 deployment, and in its hooks and variants. Scaling, rollbacks and deployments that change other settings keep the stored
-digest. Restarts, and file deploys that leave an app unchanged, also keep it unless they ask for `refresh`. See
+digest. Restarts, and file deploys that leave an app unchanged, also keep it unless they ask for `refresh_digests`. See
 `retained_digests` and `identical_images` for the other cases in which the running digest is kept.
 
 An unreachable registry does not prevent a deploy. An image that the app already uses keeps its digest. Any other image
@@ -35,7 +35,7 @@ W = TypeVar("W", bound=WorkloadSpec)
 C = TypeVar("C", bound=WorkloadSpec | SideContainer)
 
 
-class Pins(Struct, frozen=True):
+class ResolvedDigests(Struct, frozen=True):
     """The result of resolving image tags: the digests by image name, and `warnings` about unresolved images."""
 
     resolved: dict[str, ImageFound]
@@ -56,13 +56,13 @@ class Pins(Struct, frozen=True):
         return with_digests(wanted, self.resolved)
 
 
-def unpin(spec: W) -> W:
+def strip_image_digests(spec: W) -> W:
     """Return `spec` without the digests of images."""
     spec = replace(spec, image_digest="", image_architectures=[])
     return spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
 
 
-def share_digests(pins: Pins, spec: WorkloadSpec) -> Pins:
+def add_spec_digests(pins: ResolvedDigests, spec: WorkloadSpec) -> ResolvedDigests:
     """Return `pins` plus the digests of `spec`, so that the deploy's hooks are pinned to the same images.
 
     A migration hook must run the same version as its app.
@@ -102,7 +102,7 @@ def list_unresolved_images(spec: WorkloadSpec, strategy: Strategy | None = None)
     return images if spec.pull_policy == "never" else [*images, *images_without_digest(strategy)]
 
 
-def follow_tag(state: State, spec: JobSpec) -> JobSpec:
+def unpin_always_pull_job(state: State, spec: JobSpec) -> JobSpec:
     """Disable digest pinning for a scheduled job with `pull_policy: always`, so that each run resolves its tag.
 
     Other jobs are returned unchanged. So is every job while a security policy exists, because a policy evaluates an
@@ -112,25 +112,27 @@ def follow_tag(state: State, spec: JobSpec) -> JobSpec:
     return replace(spec, resolve_image=False) if follows else spec
 
 
-def pin_held_images(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> Pins:
+def resolve_from_cluster_registry(state: State, specs: Iterable[WorkloadSpec], namespace: str) -> ResolvedDigests:
     """Return the digests of those images of `specs` that are stored in the cluster's own registry."""
     resolved = {}
     for image in {image for spec in specs for image in list_unresolved_images(spec)} if state.cluster_images else ():
         version = state.find_held_image(image, namespace)
         if version is not None:
             resolved[image] = ImageFound(version.digest, version.architectures)
-    return Pins(resolved, [])
+    return ResolvedDigests(resolved, [])
 
 
-async def resolve(call: Call, images: Iterable[str], namespace: str, before: WorkloadSpec | None = None) -> Pins:
+async def resolve(
+    call: Call, images: Iterable[str], namespace: str, before: WorkloadSpec | None = None
+) -> ResolvedDigests:
     """Resolve `images` to digests concurrently, using the registry credentials of `namespace`.
 
     `before` is the spec being replaced. Its digests are the fallback if a registry fails.
     """
-    return _make_pins(*await _look_up(call, images, namespace), before)
+    return _apply_fallback_digests(*await _look_up_digests(call, images, namespace), before)
 
 
-def list_followed_images(specs: Iterable[WorkloadSpec], *, is_for_all: bool = False) -> list[str]:
+def list_tags_to_refresh(specs: Iterable[WorkloadSpec], *, is_for_all: bool = False) -> list[str]:
     """Return the tags without a digest that have `pull_policy: always`, or all such tags if `is_for_all`."""
     images: list[str] = []
     for spec in specs:
@@ -140,18 +142,20 @@ def list_followed_images(specs: Iterable[WorkloadSpec], *, is_for_all: bool = Fa
     return images
 
 
-async def refresh(call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, is_for_all: bool) -> Pins:
+async def refresh_digests(
+    call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, is_for_all: bool
+) -> ResolvedDigests:
     """Resolve the tags with `pull_policy: always` again, so that a new image counts as a change.
 
     With `is_for_all`, resolve all tags.
     """
-    resolved, failures = await _look_up(call, list_followed_images(specs, is_for_all=is_for_all), namespace)
-    return Pins(
+    resolved, failures = await _look_up_digests(call, list_tags_to_refresh(specs, is_for_all=is_for_all), namespace)
+    return ResolvedDigests(
         resolved, [f"{image} was not checked for a newer image: {why}" for image, why in sorted(failures.items())]
     )
 
 
-async def _look_up(
+async def _look_up_digests(
     call: Call, images: Iterable[str], namespace: str
 ) -> tuple[dict[str, ImageFound], dict[str, ImageUnresolved]]:
     resolved: dict[str, ImageFound] = {}
@@ -176,9 +180,9 @@ async def _look_up(
     return resolved, failures
 
 
-def _make_pins(
+def _apply_fallback_digests(
     resolved: dict[str, ImageFound], failures: dict[str, ImageUnresolved], before: WorkloadSpec | None
-) -> Pins:
+) -> ResolvedDigests:
     warnings = []
     containers: list[WorkloadSpec | SideContainer] = [] if before is None else [*before.side_containers, before]
     known = {one.image: one for one in containers if one.image_digest}
@@ -191,4 +195,4 @@ def _make_pins(
             warnings.append(f"image not found: the registry has no {image}; check its name and tag")
         else:
             warnings.append(f"image {image} is not pinned to a digest, and nodes may run different ones: {reason}")
-    return Pins(resolved, warnings)
+    return ResolvedDigests(resolved, warnings)

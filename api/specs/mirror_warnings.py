@@ -11,16 +11,16 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.volumes.architectures import find_architecture, has_database, has_different_architecture
-from consensus.queries.volumes.copy_records import is_member, list_active_users
+from consensus.queries.volumes.copy_records import is_member, list_tasks_using_volume
 from consensus.queries.volumes.durable_responses import is_synchronous
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
     explain_unfenceable,
     find_policy,
     is_in_pool,
-    list_mounted_with,
-    list_with_data,
-    map_companions,
+    list_connected_volume_sets,
+    list_volumes_with_data_on,
+    map_comounted_volumes,
     merge_policies,
 )
 from consensus.store.state import State
@@ -28,7 +28,7 @@ from consensus.store.state import State
 _MANUAL_FAILOVER_HINT = "so a replica takes over only with `hivemind volume promote`"
 
 
-def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[str]:
+def warn_of_replication_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[str]:
     """Return the warnings about a volume whose replication policy was just set.
 
     Unless `sees_nodes` is true, the warnings reveal neither the number of nodes nor their problems.
@@ -36,16 +36,16 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
     own = find_policy(state, volume.name)
     if volume.type != "local" or not (own.needs_pool or state.volume_policies):
         return []
-    mounted = list_mounted_with(state, [volume.name])
-    companions = map_companions(mounted).get(volume.name, frozenset({volume.name}))
+    mounted = list_connected_volume_sets(state, [volume.name])
+    companions = map_comounted_volumes(mounted).get(volume.name, frozenset({volume.name}))
     merged = merge_policies(state, companions)
     if merged.copies == 1 and not own.pooled:
         return []
     affected = companions if merged.copies > 1 else frozenset({volume.name})
     specs = [spec for spec, names in mounted if not names.isdisjoint(affected)]
-    warnings = list(_warn_of_pools(state, volume, merged.copies, sees_nodes=sees_nodes))
+    warnings = list(_warn_of_missing_pools(state, volume, merged.copies, sees_nodes=sees_nodes))
     if merged.copies > 1:
-        warnings += _warn_of_companions(state, volume, affected)
+        warnings += _warn_of_co_mounted_volumes(state, volume, affected)
         warnings += _warn_of_architecture(state, volume, affected, specs)
         if own.sync_interval_s > SYNC_INTERVAL_S and is_synchronous(state, volume.namespace, affected):
             warnings.append("sync_interval: it has no effect with durable responses or a managed database")
@@ -60,7 +60,7 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
     return [*warnings, *_warn_of_restart(state, volume, affected)]
 
 
-def warn_of_size(state: State, name: str) -> list[str]:
+def warn_of_unenforced_size(state: State, name: str) -> list[str]:
     """Return a warning if a node may ignore the size limit of the volume `name`."""
     volume = state.volumes.get(name)
     if volume is None or volume.type != "local" or volume.size is None or volume.without_quota == "refuse":
@@ -74,7 +74,7 @@ def warn_of_size(state: State, name: str) -> list[str]:
     ]
 
 
-def _warn_of_pools(state: State, volume: Volume, copies: int, *, sees_nodes: bool) -> Iterator[str]:
+def _warn_of_missing_pools(state: State, volume: Volume, copies: int, *, sees_nodes: bool) -> Iterator[str]:
     field, home = "copies" if copies > 1 else "pooled", volume.node_id
     if home is not None and not is_in_pool(state, volume.name) and not can_have_pool(state, home):
         report = state.storage_pools.get(home) if sees_nodes else None
@@ -83,7 +83,7 @@ def _warn_of_pools(state: State, volume: Volume, copies: int, *, sees_nodes: boo
             f"{field}: node {home} cannot have a storage pool{cause}, so the data stays outside of it, without replicas"
         )
         return
-    tenant = state.find_node_tenant(volume.namespace)
+    tenant = state.find_required_tenant_label(volume.namespace)
     nodes = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant))
     able = sum(can_have_pool(state, node.id) for node in nodes)
     if able >= copies:
@@ -97,7 +97,7 @@ def _warn_of_pools(state: State, volume: Volume, copies: int, *, sees_nodes: boo
     yield f"{field}: {cause}, so the volume {effect} for now"
 
 
-def _warn_of_companions(state: State, volume: Volume, companions: Collection[str]) -> Iterator[str]:
+def _warn_of_co_mounted_volumes(state: State, volume: Volume, companions: Collection[str]) -> Iterator[str]:
     own, others = find_policy(state, volume.name), sorted(set(companions) - {volume.name})
     merged = merge_policies(state, companions)
     if merged.copies > own.copies:
@@ -132,8 +132,10 @@ def _warn_of_manual_failover(state: State, specs: Sequence[WorkloadSpec]) -> Ite
 def _warn_of_restart(state: State, volume: Volume, affected: Collection[str]) -> Iterator[str]:
     if volume.node_id is None or not can_have_pool(state, volume.node_id):
         return
-    outside = [name for name in list_with_data(state, affected, volume.node_id) if not is_in_pool(state, name)]
-    users = (task for name in outside for task in list_active_users(state, name))
+    outside = [
+        name for name in list_volumes_with_data_on(state, affected, volume.node_id) if not is_in_pool(state, name)
+    ]
+    users = (task for name in outside for task in list_tasks_using_volume(state, name))
     apps = {short(task.app) for task in users if not task.run and task.node_id is not None}
     if apps:
         names = ", ".join(sorted(apps))

@@ -18,7 +18,7 @@ from consensus.store.state import State
 def warn_of_host_mode(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
     """Yield the warnings for the specs that publish a port in `host` mode."""
     for spec in specs:
-        if not isinstance(spec, AppSpec) or not spec.has_host_mode:
+        if not isinstance(spec, AppSpec) or not spec.has_host_mode_port:
             continue
         name, nodes = short(spec.name), [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
         if len(nodes) > 1 and not spec.is_global and not spec.node_affinity:

@@ -11,17 +11,17 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from api.specs.image_pins import Pins, W, list_unresolved_images, unpin
-from consensus.apply.naming import as_written
-from consensus.model.anonymous_volume import upgraded
+from api.specs.image_pins import ResolvedDigests, W, list_unresolved_images, strip_image_digests
+from consensus.apply.naming import to_user_facing_spec
+from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.image import ImageFound
 from consensus.model.image_pin import digests_by_image
 from consensus.model.namespace import format_for_command, short
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps.image_updates import list_rolled_back
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.apps.image_updates import list_rolled_back_digests
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_key
 from consensus.store.state import State
 
@@ -30,7 +30,7 @@ def is_from_catalog(state: State, spec: WorkloadSpec) -> bool:
     """Return whether `spec` belongs to a stack that was installed from a catalog template."""
     if STACK_LABEL not in spec.labels:
         return False
-    return find_key(map_namespaces(state, "secrets"), spec.namespace, TEMPLATE_SECRET) is not None
+    return find_key(make_namespace_lookup(state, "secrets"), spec.namespace, TEMPLATE_SECRET) is not None
 
 
 def changes_only_routes(state: State, stored: AppSpec, wanted: AppSpec) -> bool:
@@ -39,9 +39,11 @@ def changes_only_routes(state: State, stored: AppSpec, wanted: AppSpec) -> bool:
     def strip(spec: AppSpec) -> AppSpec:
         labels = {name: value for name, value in spec.labels.items() if not name.startswith("traefik.")}
         ports = [port for port in spec.ports if port.host_port]
-        return replace(upgraded(unpin(spec)), name="", routes=[], labels=labels, ports=ports)
+        return replace(
+            upgrade_legacy_volumes(strip_image_digests(spec)), name="", routes=[], labels=labels, ports=ports
+        )
 
-    present = as_written(state, stored)
+    present = to_user_facing_spec(state, stored)
     return present.routes != wanted.routes and strip(present) == strip(wanted)
 
 
@@ -57,7 +59,7 @@ class RunningImages:
         self._rolled_back: set[str] = set()
         for spec in stored:
             self._own[short(spec.name)] = digests_by_image(spec)
-            self._rolled_back.update(list_rolled_back(state, spec.name))
+            self._rolled_back.update(list_rolled_back_digests(state, spec.name))
         self._pairs = [pair for tags in self._own.values() for pair in tags.items()]
         # The last entry for a tag wins, so sort rolled-back digests first. A completed migration keeps a digest that
         # its app was rolled back from.
@@ -75,7 +77,7 @@ class RunningImages:
 
     def keep(self, spec: W) -> W:
         """Return `spec` pinned to the running digests."""
-        return Pins(self.find(spec), []).pin_spec(spec)
+        return ResolvedDigests(self.find(spec), []).pin_spec(spec)
 
     def is_rolled_back(self, found: ImageFound) -> bool:
         return found.digest in self._rolled_back
@@ -101,7 +103,7 @@ class RunningImages:
             chosen[tag] = running
             text = f"{short(spec.name)} keeps its running image, because {tag} at {found.digest} was rolled back"
             self.warnings.append(f"{text}; to retry it, {_advise_retry(spec, tag)}")
-        return Pins(chosen, []).pin_spec(spec) if chosen else spec
+        return ResolvedDigests(chosen, []).pin_spec(spec) if chosen else spec
 
 
 def _advise_retry(spec: WorkloadSpec, tag: str) -> str:

@@ -9,25 +9,25 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
 from api.http.errors import InvalidRequest, UnresolvedReference
-from consensus.model.expansion import limit_document
+from consensus.model.expansion import limit_document_expansion
 from consensus.model.secret_references import (
     EXPANSION_LIMIT_NAME,
-    describe_build_argument,
+    describe_build_arg_leak,
     describe_exposure,
-    fill,
+    fill_in_secret_values,
     list_variables,
 )
-from consensus.queries.apps.unresolved_references import Unresolved, describe
+from consensus.queries.apps.unresolved_references import Unresolved, describe_unresolved
 from runtime.engine.image_build import BuildOptions, BuildRequest
 
 
-def list_texts(request: BuildRequest) -> list[object]:
+def list_substitutable_fields(request: BuildRequest) -> list[object]:
     """Return the fields of a build request that may contain references to secret variables."""
     secrets = [value.decode(errors="replace") for value in request.credentials.secrets.values()]
     return [request.images, request.options, secrets]
 
 
-@limit_document(EXPANSION_LIMIT_NAME)
+@limit_document_expansion(EXPANSION_LIMIT_NAME)
 def substitute_build_secrets(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildRequest, list[str]]:
     """Substitute `values` into the request, and return it with a warning for each value the image will expose.
 
@@ -43,12 +43,12 @@ def substitute_build_secrets(request: BuildRequest, values: Mapping[str, str]) -
 
     def resolve(place: str, text: str) -> str:
         missing.extend(Unresolved(place, name, True) for name in list_variables(text) if name not in values)
-        return fill(text, values)
+        return fill_in_secret_values(text, values)
 
     def change(path: FieldPath, text: str) -> str:
         place, names = format_path(path), [name for name in list_variables(text) if name in values]
         is_argument = path[:2] == ("options", "args")
-        explain = describe_build_argument if is_argument else describe_exposure
+        explain = describe_build_arg_leak if is_argument else describe_exposure
         label = f"build argument {path[-1]}" if is_argument else place
         warnings.extend(f"{label}: {explain(name)}" for name in names)
         masked.extend(values[name] for name in names if is_argument)
@@ -64,7 +64,7 @@ def substitute_build_secrets(request: BuildRequest, values: Mapping[str, str]) -
     masked += (values[name] for text in texts for name in list_variables(text) if name in values)
     if missing:
         raise UnresolvedReference(
-            f"{describe(missing)}. Set each with `hivemind env set --secret NAME=VALUE -n {request.namespace}`,"
+            f"{describe_unresolved(missing)}. Set each with `hivemind env set --secret NAME=VALUE -n {request.namespace}`,"
             " or write the value itself there"
         )
     try:

@@ -7,11 +7,11 @@ import hmac
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_variables import open_secret
-from consensus.model.database_logins import name_reference, refer_to_password
+from consensus.model.database_logins import format_password_reference, name_password_reference
 from consensus.model.secret_references import PREFIX
 from consensus.model.stack_build import SECRETS_ARGUMENT
 from runtime.engine.image_build import BuildRequest
@@ -31,9 +31,11 @@ def list_build_passwords(call: Call, stack: str) -> list[tuple[str, str]]:
     """
     settings = load_settings(call, stack)
     texts = settings.build_secrets.values()
-    names = (name for name in settings.databases if any(refer_to_password(name) in text for text in texts))
-    found = ((name, open_secret(call, stack, mount_password(name).name) or _NO_PASSWORD) for name in names)
-    return [(name_reference(name).removeprefix(PREFIX), value.decode(errors="replace")) for name, value in found]
+    names = (name for name in settings.databases if any(format_password_reference(name) in text for text in texts))
+    found = ((name, open_secret(call, stack, make_password_mount(name).name) or _NO_PASSWORD) for name in names)
+    return [
+        (name_password_reference(name).removeprefix(PREFIX), value.decode(errors="replace")) for name, value in found
+    ]
 
 
 def add_secrets_digest(request: BuildRequest, key: bytes) -> BuildRequest:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from api.deploy_engine.notes import Note
 from api.deploy_engine.settings_patch import StackSettingsChange
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
 from api.http.errors import NotFound
@@ -15,9 +15,9 @@ from consensus.model.stack_settings import StackSettings
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 
-def check_build(body: StackSettingsChange, changed: StackSettings) -> None:
+def validate_build_settings(body: StackSettingsChange, changed: StackSettings) -> None:
     """Raise InvalidRequest for settings that contradict each other, and NotFound for an unknown build secret."""
-    refuse_problems((f"build.{field}", text) for field, text in changed.build.problems())
+    raise_for_problems((f"build.{field}", text) for field, text in changed.build.problems())
     for name, is_wanted in body.build.secrets.items():
         if is_wanted and name not in changed.build_secrets:
             raise NotFound(

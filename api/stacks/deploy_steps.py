@@ -13,49 +13,53 @@ from typing import Any
 import trio
 from msgspec.structs import replace
 
-from api.auth.deploy_identity import identify_author, identify_recovery
+from api.auth.deploy_identity import build_author_identity, build_rollback_identity
 from api.auth.identity import Identity
-from api.deploy_engine.changes import DISMISS, PlannedChange, as_request, pins_to_request
+from api.deploy_engine.changes import DISMISS, PlannedChange, convert_pins_for_request, to_request_spec
 from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes, plan_rendering
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes, plan_rendering_write
 from api.deploy_engine.execution import execute
-from api.deploy_engine.restoring import omit_objects, plan_objects
-from api.deploy_engine.stages import FirstStage, Plan, plan_adoption_stage
+from api.deploy_engine.restoring import omit_objects, plan_object_restore
+from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
 from api.deploy_engine.submission import plan_first_changes
 from api.dispatch.call import Call, Services
 from api.formats.compose.stored.stored_files import plan_restore_files
 from api.http.errors import Conflict
 from api.http.query import Query
-from api.stacks.rollbacks import add_deletions, prepare_rollback
-from api.stacks.settings.rollback import restore_all_settings, restore_settings
+from api.stacks.rollbacks import mark_newer_objects_deleted, prepare_checkpoint_rollback
+from api.stacks.settings.rollback import restore_exact_settings, restore_settings
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.queries.apps import data_uses
-from consensus.queries.backups.restores import starts_from_restore
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_migration
+from consensus.queries.backups.restores import was_restored_while_queued
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row_by_name, is_migration
 from consensus.store.state import State
 
 
 async def start(services: Services, row: StackDeploy) -> None:
     """Apply the first stage of a queued deploy."""
-    call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
-    if starts_from_restore(call.state, row):
+    call = _make_deploy_call(
+        services, row, build_author_identity(services.deps.replica.state, row, services.deps.now_s())
+    )
+    if was_restored_while_queued(call.state, row):
         await _start_after_restore(call, row)
         return
     if row.is_queued_rollback:
         # This rollback was queued until the interrupted deploy's migration ended, so the migration must not run again.
         await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
         return
-    plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
+    plan = await trio.to_thread.run_sync(
+        _plan_first_stage, call.state, row, call.identity.reach(DISMISS).holds(row.stack)
+    )
     if row.adoption is None:
         now, first = await plan_first_changes(call, plan)
     else:
         first = plan_adoption_stage(plan)
         now = await trio.to_thread.run_sync(plan.replan, first.wanted)
-    await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
+    await _commit_deploy_step(call, row, plan, now, first, StackDeployStatus.APPLYING)
 
 
 async def _start_after_restore(call: Call, row: StackDeploy) -> None:
@@ -65,13 +69,13 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     objects that differed at the time of the request.
     """
     state, stack = call.state, row.stack
-    objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
+    objects = omit_objects(mark_newer_objects_deleted(state, stack, row.objects), row.overridden)
     # A deploy that recorded no settings keeps the domains and the added services from the restore.
-    settings = await (restore_all_settings if objects.settings_version else restore_settings)(call, stack, objects)
+    settings = await (restore_exact_settings if objects.settings_version else restore_settings)(call, stack, objects)
     objects = settings.objects
-    apps = {name: spec and pins_to_request(state, spec) for name, spec in objects.apps.items()}
+    apps = {name: spec and convert_pins_for_request(state, spec) for name, spec in objects.apps.items()}
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
-    make_plan = partial(plan_objects, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
+    make_plan = partial(plan_object_restore, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
     plan = await trio.to_thread.run_sync(
         partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
     )
@@ -81,20 +85,22 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
     files = {**await plan_restore_files(call, stack, row.objects.files_version), **settings.operations}
-    records += plan_rendering(plan, first)
+    records += plan_rendering_write(plan, first)
     await execute(call, now, files, [*records, _make_advance_command(row, StackDeployStatus.APPLYING, plan, applied)])
 
 
-async def finish(services: Services, row: StackDeploy) -> None:
+async def finish_deploy(services: Services, row: StackDeploy) -> None:
     """Apply the last stage of a deploy: delete the old services, and move their ports and domains to the new ones."""
-    call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
-    plan = await trio.to_thread.run_sync(_plan_finish, call.state, row)
-    await _commit(call, row, plan, plan.changes, None, StackDeployStatus.FINISHING)
+    call = _make_deploy_call(
+        services, row, build_author_identity(services.deps.replica.state, row, services.deps.now_s())
+    )
+    plan = await trio.to_thread.run_sync(_plan_last_stage, call.state, row)
+    await _commit_deploy_step(call, row, plan, plan.changes, None, StackDeployStatus.FINISHING)
 
 
 async def roll_back(services: Services, row: StackDeploy) -> None:
     """Roll back a failed deploy: restore the objects replaced by it and by any deploys that it superseded."""
-    call = _make_call(services, row, identify_recovery(services.deps.replica.state, row))
+    call = _make_deploy_call(services, row, build_rollback_identity(services.deps.replica.state, row))
     call.is_recovery = True
     await _return_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
 
@@ -103,10 +109,12 @@ async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeplo
     known = find_checkpoint(call.state, row)
     if known is None:
         raise Conflict("the previous version is no longer on record")
-    rollback = await prepare_rollback(call, known, [each.name for each in row.failures], row)
+    rollback = await prepare_checkpoint_rollback(call, known, [each.name for each in row.failures], row)
     applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
     step = _make_advance_command(row, status, rollback.plan, applied, rollback.warnings)
-    await execute(call, rollback.plan.changes, rollback.files, [rollback.record, *plan_rendering(rollback.plan), step])
+    await execute(
+        call, rollback.plan.changes, rollback.files, [rollback.record, *plan_rendering_write(rollback.plan), step]
+    )
 
 
 def _select_desired_objects(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
@@ -118,7 +126,7 @@ def _select_desired_objects(row: StackDeploy, changes: Iterable[ObjectChange]) -
     return omit_objects(replace(row.objects, **objects), row.overridden)
 
 
-def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
+def _plan_first_stage(state: State, row: StackDeploy, dismisses: bool) -> DeployPlan:
     objects = _select_desired_objects(row, (each for each in row.changes if each.change != "none"))
     # As in the request, mounts without a version get the newest one.
     apps = {
@@ -129,14 +137,14 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
     scaled = {
         name
         for name in row.scaled
-        if (app := find_row(state, "apps", row.stack, name)) and not is_migration(state, app)
+        if (app := find_row_by_name(state, "apps", row.stack, name)) and not is_migration(state, app)
     }
     for name in scaled & apps.keys():
         if (spec := apps[name]) is not None:
             apps[name] = replace(
-                spec, replicas=find_target_spec(state, find_row(state, "apps", row.stack, name)).replicas
+                spec, replicas=find_target_spec(state, find_row_by_name(state, "apps", row.stack, name)).replicas
             )
-    return plan_objects(
+    return plan_object_restore(
         state,
         row.stack,
         replace(objects, apps=apps),
@@ -149,23 +157,23 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
     )
 
 
-def _plan_finish(state: State, row: StackDeploy) -> Plan:
+def _plan_last_stage(state: State, row: StackDeploy) -> DeployPlan:
     deferred = [each for each in row.changes if each.is_deferred]
     objects = _select_desired_objects(row, (each for each in deferred if each.change == "delete"))
     apps = dict(objects.apps)
     for name in (each.name for each in deferred if each.kind == "app" and each.change != "delete"):
-        wanted, app = row.objects.apps.get(name), find_row(state, "apps", row.stack, name)
+        wanted, app = row.objects.apps.get(name), find_row_by_name(state, "apps", row.stack, name)
         if wanted is not None and app is not None:
             # Only routes and ports are deferred, so manual changes to other fields are kept.
-            running = as_request(state, find_target_spec(state, app))
+            running = to_request_spec(state, find_target_spec(state, app))
             apps[name] = replace(running, routes=wanted.routes, ports=wanted.ports)
-    return plan_objects(state, row.stack, replace(objects, apps=apps), pins=True)
+    return plan_object_restore(state, row.stack, replace(objects, apps=apps), pins=True)
 
 
-async def _commit(
+async def _commit_deploy_step(
     call: Call,
     row: StackDeploy,
-    plan: Plan,
+    plan: DeployPlan,
     now: Sequence[PlannedChange],
     first: FirstStage | None,
     status: StackDeployStatus,
@@ -177,14 +185,14 @@ async def _commit(
         records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
     await execute(
-        call, now, {}, [*records, *plan_rendering(plan, first), _make_advance_command(row, status, plan, applied)]
+        call, now, {}, [*records, *plan_rendering_write(plan, first), _make_advance_command(row, status, plan, applied)]
     )
 
 
 def _make_advance_command(
     row: StackDeploy,
     status: StackDeployStatus,
-    plan: Plan,
+    plan: DeployPlan,
     applied: tuple[ObjectChange, ...],
     warnings: Sequence[str] = (),
 ) -> AdvanceStackDeploy:
@@ -199,7 +207,7 @@ def _make_advance_command(
     )
 
 
-def _make_call(services: Services, row: StackDeploy, identity: Identity) -> Call:
+def _make_deploy_call(services: Services, row: StackDeploy, identity: Identity) -> Call:
     return make_stack_call(services, row.stack, f"deploys/{row.number}", identity)
 
 

@@ -22,7 +22,7 @@ from api.deploy_engine.render.variables import apply_variables
 from api.deploy_engine.rendering import Provenance
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
-from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
+from api.deploy_engine.submission import SubmitOptions, Timeout, find_resumable_deploy, retry_on_stack_change
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.batch import Operation
@@ -31,15 +31,15 @@ from api.formats.compose.extensions.backup_settings import plan_backup_settings
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER
-from api.formats.compose.networks import check_isolation
-from api.formats.compose.secret_fields import fill_secret_fields, map_shown_values
-from api.formats.compose.stored.decrypted_files import separate_decrypted
+from api.formats.compose.networks import warn_if_isolation_unenforced
+from api.formats.compose.secret_fields import fill_secret_fields, select_exposed_secrets
+from api.formats.compose.stored.decrypted_files import extract_decrypted_values
 from api.formats.compose.stored.reinterpolation import compare_interpolations, read_files
-from api.formats.compose.stored.renderings import load_rendering, update_source
+from api.formats.compose.stored.renderings import load_rendering, reinterpolate_source
 from api.formats.compose.stored.stored_files import plan_storage
 from api.formats.compose.translation import list_existing_objects, translate_stack
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.stacks.adoption.messages import AdoptionPlan, AdoptionRequest
 from api.stacks.adoption.project_search import warn_about_competing_project
 from api.stacks.host_path_warnings import warn_about_host_paths
@@ -57,9 +57,9 @@ from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.data_uses import list_data_mounts
 from consensus.queries.stacks.adoptions import explain_adopting
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.owned_objects import name_entry
+from consensus.queries.stacks.owned_objects import format_external_label_entry
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 log = structlog.get_logger()
 
@@ -144,27 +144,27 @@ async def deploy_project(
     """
     if body.adopt and not (body.atomic or body.dry_run):
         raise InvalidRequest("adopt: `atomic` is required, because a failed adoption is rolled back")
-    submission = Submission(
+    submission = SubmitOptions(
         atomic=body.atomic,
         stage=body.stage,
         timeout_s=body.timeout or 0.0,
         source=DeploySource(kind="template", template=template) if template else DeploySource(),
         content=body.compose,
     )
-    if not body.dry_run and (own := find_own_deploy(call, name, submission)) is not None:
+    if not body.dry_run and (own := find_resumable_deploy(call, name, submission)) is not None:
         return StackAnswer(name=name, message="The deploy was submitted before", **asdict(own))
-    return await replanning(
-        call, name, lambda: _deploy_once(call, name, body, secret_variables, more, submission, settings)
+    return await retry_on_stack_change(
+        call, name, lambda: _attempt_deploy(call, name, body, secret_variables, more, submission, settings)
     )
 
 
-async def _deploy_once(
+async def _attempt_deploy(
     call: Call,
     name: str,
     body: StackBody,
     secret_variables: Variables,
     more: Mapping[str, Operation],
-    submission: Submission,
+    submission: SubmitOptions,
     settings: StackSettings | None,
 ) -> StackAnswer:
     from api.stacks.build_settings import warn_about_ignored_settings
@@ -178,10 +178,10 @@ async def _deploy_once(
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     namesakes = warn_about_same_name_volumes(
-        call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds
+        call.state, name, objects, call.identity.reach(get_read_permission("volumes")).holds
     )
     notes = (
-        *check_isolation(call.state, objects.workloads),
+        *warn_if_isolation_unenforced(call.state, objects.workloads),
         *namesakes,
         *warn_about_ignored_settings(body.source, settings),
     )
@@ -207,11 +207,11 @@ async def _deploy_once(
         objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
         submission = replace(submission, adoption=adoption)
         plan = None if adoption is None else describe_plan(name, objects, adoption)
-    decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
-    storage = await plan_storage(call, name, source, external=_list_external(objects))
+    decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)
+    storage = await plan_storage(call, name, source, external=_list_external_objects(objects))
     previous = await load_rendering(call, name)
     if (objects.spared or not prune) and (previous.source.apps | previous.source.jobs).keys() - objects.specs.keys():
-        previous = await update_source(call, name, previous)
+        previous = await reinterpolate_source(call, name, previous)
     stored = replace(stored, template=submission.source.template, has_files=storage.has_files)
     provenance = Provenance(
         source=stored, referenced=list_referenced_secrets(settings, stored, body.source), previous=previous
@@ -252,10 +252,10 @@ async def _deploy_once(
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
 
-def _list_external(wanted: DesiredObjects) -> set[str]:
+def _list_external_objects(wanted: DesiredObjects) -> set[str]:
     """Return the volumes, secrets and config files that the services use but the project does not define."""
     return set(wanted.external) | {
-        name_entry(table, mount.name)
+        format_external_label_entry(table, mount.name)
         for table, defined in (("secrets", wanted.secrets), ("config_files", wanted.configs))
         for spec in wanted.workloads
         for mount in list_data_mounts(spec, table)
@@ -277,7 +277,7 @@ async def _translate_request(
     is_generated = files is not None and files.file.startswith(GENERATED_MARKER)
     source = StoredSource(method="dockerfile" if is_generated else "compose", variables=present)
     objects = await trio.to_thread.run_sync(translate)
-    source = replace(source, revealed=map_shown_values(objects, values))
+    source = replace(source, revealed=select_exposed_secrets(objects, values))
     if body.variables == present or (
         files is not None
         and await trio.to_thread.run_sync(
@@ -354,10 +354,10 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
     if body.source is None or call.author.may_change_nodes:
         return
     call.identity.authorise_in(VIEW_ENV, name)
-    trial = call.follow_up()
+    trial = call.copy_for_next_command()
     trial.warnings, trial.image_warnings = [], []
     # Check the files in their stored form, with references in place of ciphertext.
-    _, source = await separate_decrypted(trial, name, body.compose, body.source, body.decrypted)
+    _, source = await extract_decrypted_values(trial, name, body.compose, body.source, body.decrypted)
     try:
         variables = load_settings(call, name).file_variables
         read = await trio.to_thread.run_sync(
@@ -370,7 +370,7 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
             )
         )
         if read.compose != body.compose:
-            _use_clients_home(call.state, name, read.compose)
+            _remap_home_directory_mounts(call.state, name, read.compose)
             await deploy_project(
                 trial,
                 name,
@@ -386,13 +386,13 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
         log.debug("the source of a stack cannot be rehearsed", stack=name, code=translate(errors).code)
 
 
-def _use_clients_home(state: State, stack: str, compose: Mapping[str, Any]) -> None:
+def _remap_home_directory_mounts(state: State, stack: str, compose: Mapping[str, Any]) -> None:
     """Rewrite mount sources such as ``~/data`` in `compose` to the host paths that the deployed apps use.
 
     In the original deploy, `~` meant the client's home directory, not the daemon's.
     """
     home = os.path.expanduser("~").rstrip("/")
-    rows = (row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack))
+    rows = (row for table in ("apps", "jobs") for row in list_rows_by_label(state, table, stack, LABEL, stack))
     apps = {short(row.name): row for row in rows}
     for name, service in compose["services"].items():
         paths = {each.mount_path: each.host_path for each in apps[name].spec.binds} if name in apps else {}

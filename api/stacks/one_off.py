@@ -14,17 +14,17 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import DecryptedValues
-from api.deploy_engine.deploying import check_request, prepare
+from api.deploy_engine.deploying import check_deploy_allowed, prepare
 from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.execution import DeployedObject, execute
 from api.deploy_engine.rendering import Provenance, render_files
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.stages import Plan
+from api.deploy_engine.stages import DeployPlan
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
-from api.formats.compose.stored.decrypted_files import separate_decrypted
+from api.formats.compose.stored.decrypted_files import extract_decrypted_values
 from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.repeatable import RANDOM
@@ -39,7 +39,7 @@ from consensus.model.namespace import short
 from consensus.model.side_container import SETTINGS
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from runtime.engine.image_facts import ImageFacts
@@ -108,8 +108,8 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     if own is None:
         raise InvalidRequest(f"service: expected one that the project runs, got {body.service[:80]!r}")
     needed = _list_dependencies(whole, own) if body.dependencies else set()
-    decrypted, _ = await separate_decrypted(call, stack, body.compose, None, body.decrypted)
-    variables, seen = [*decrypted.items(), *secret_variables], check_request(call, stack)
+    decrypted, _ = await extract_decrypted_values(call, stack, body.compose, None, body.decrypted)
+    variables, seen = [*decrypted.items(), *secret_variables], check_deploy_allowed(call, stack)
     # The request does not report which variables it used, but all clients since 0.7.0 use references.
     provenance = Provenance(referenced=settings.secret_variables)
     whole = await render_files(call, stack, replace(whole, notes=()), variables, provenance, labels=None, prune=False)
@@ -120,7 +120,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     spec = _extract_service(plan, own.name, service)
     if own.sidecars:
         warnings.append(f"{service} gets a network of its own, and not that of the services with which it shares one")
-    wanted, spec, temporary = _protect_shared_data(
+    wanted, spec, temporary = _copy_changed_shared_data(
         plan, _select_workloads(plan.wanted, needed, also=[spec]), spec, warnings
     )
     # Skip volume updates, which would restart the deployed services that use the volumes.
@@ -147,11 +147,11 @@ def _list_dependencies(wanted: DesiredObjects, spec: AppSpec | JobSpec) -> set[s
     return found
 
 
-def _list_data(specs: Iterable[WorkloadSpec]) -> set[_DataKey]:
+def _list_secrets_and_configs(specs: Iterable[WorkloadSpec]) -> set[_DataKey]:
     found = set[_DataKey]()
     for spec in specs:
         found |= {(table, mount.name) for table in _KINDS for mount in data_uses.list_data_mounts(spec, table)}
-        found |= {("secrets", name) for name in data_uses.list_route_logins(spec)}
+        found |= {("secrets", name) for name in data_uses.list_basic_auth_secrets(spec)}
     return found
 
 
@@ -160,7 +160,7 @@ def _select_workloads(
 ) -> DesiredObjects:
     """Narrow `wanted` to the named apps and jobs, and the data that they and the specs in `also` need."""
     specs = [*(spec for spec in wanted.workloads if spec.name in names), *also]
-    data, volumes = _list_data(specs), {mount.name for spec in specs for mount in spec.all_volumes}
+    data, volumes = _list_secrets_and_configs(specs), {mount.name for spec in specs for mount in spec.all_volumes}
     return replace(
         wanted,
         apps={name: spec for name, spec in wanted.apps.items() if name in names},
@@ -173,10 +173,10 @@ def _select_workloads(
     )
 
 
-def _extract_service(plan: Plan, workload: str, service: str) -> AppSpec:
+def _extract_service(plan: DeployPlan, workload: str, service: str) -> AppSpec:
     """Return the container `service` of a planned app or job as a standalone app, with its image digest."""
     planned, state = plan.wanted.apps.get(workload) or plan.wanted.jobs[workload], plan.state
-    key = find_or_make_key(map_namespaces(state, "apps", "jobs"), plan.stack, workload)
+    key = find_or_make_key(make_namespace_lookup(state, "apps", "jobs"), plan.stack, workload)
     running: list[WorkloadSpec] = [state.jobs[key].spec] if key in state.jobs else []
     running += [find_target_spec(state, state.apps[key])] if key in state.apps else []
     spec = RunningImages(state, running).keep(planned.task_spec if isinstance(planned, JobSpec) else planned)
@@ -184,8 +184,8 @@ def _extract_service(plan: Plan, workload: str, service: str) -> AppSpec:
     return replace(spec, sidecars=[], **{name: getattr(side, name) for name in SETTINGS})
 
 
-def _protect_shared_data(
-    plan: Plan, wanted: DesiredObjects, spec: AppSpec, warnings: list[str]
+def _copy_changed_shared_data(
+    plan: DeployPlan, wanted: DesiredObjects, spec: AppSpec, warnings: list[str]
 ) -> tuple[DesiredObjects, AppSpec, list[_DataKey]]:
     """Skip updates of secrets and config files that would restart services outside `wanted`.
 
@@ -193,10 +193,14 @@ def _protect_shared_data(
     """
     renewed = {(each.kind, each.name) for each in plan.changes if each.verb == "update"}
     contents = {"secrets": dict(wanted.secrets), "config_files": dict(wanted.configs)}
-    of_service, of_dependencies, suffix = _list_data([spec]), _list_data(wanted.workloads), RANDOM.randbytes(4).hex()
+    of_service, of_dependencies, suffix = (
+        _list_secrets_and_configs([spec]),
+        _list_secrets_and_configs(wanted.workloads),
+        RANDOM.randbytes(4).hex(),
+    )
     copies: dict[_DataKey, str] = {}
     for table, name in sorted(each for each in of_service | of_dependencies if (_KINDS[each[0]], each[1]) in renewed):
-        if not (others := sorted(_list_users(plan.state, plan.stack, table, name) - wanted.apps.keys())):
+        if not (others := sorted(_list_workloads_using(plan.state, plan.stack, table, name) - wanted.apps.keys())):
             continue
         content = contents[table].pop(name)
         if (table, name) in of_service:
@@ -219,7 +223,10 @@ def _protect_shared_data(
     return wanted, data_uses.map_data_mounts(spec, remount), [(table, copy) for (table, _), copy in copies.items()]
 
 
-def _list_users(state: State, stack: str, table: str, name: str) -> set[str]:
+def _list_workloads_using(state: State, stack: str, table: str, name: str) -> set[str]:
     return set(
-        map(short, data_uses.list_users(state, table, find_or_make_key(map_namespaces(state, table), stack, name)))
+        map(
+            short,
+            data_uses.list_users(state, table, find_or_make_key(make_namespace_lookup(state, table), stack, name)),
+        )
     )

@@ -15,7 +15,7 @@ from api.deploy_engine.desired_state import PROJECT_LABEL, DesiredObjects
 from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _KINDS = ("app", "job")
 
@@ -29,7 +29,7 @@ def protect_other_projects(
 
     Returns the updated objects and the names of the exempted services.
     """
-    rows = [row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack)]
+    rows = [row for table in ("apps", "jobs") for row in list_rows_by_label(state, table, stack, LABEL, stack)]
     numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
     known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
     # Services added through settings belong to no project, and may predate the first project.

@@ -12,30 +12,30 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.checkpoints import capture_objects, list_names, make_id
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
+from api.deploy_engine.checkpoints import capture_objects, list_changed_names, make_checkpoint_id
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_deploy_record, plan_deploy_start, plan_rendering_write
 from api.deploy_engine.execution import Deployed, describe_object, dry_run_plan, execute
 from api.deploy_engine.layer_data import warn_of_layer_data
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
-from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
+from api.deploy_engine.restoring import keep_rotated_versions, keep_started_services, omit_objects, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
-from api.deploy_engine.stages import Plan
-from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, must_queue, submit
-from api.deploy_engine.successors import check_successors
+from api.deploy_engine.stages import DeployPlan
+from api.deploy_engine.submission import SubmitOptions, awaits_restore, is_migrating, must_queue, submit
+from api.deploy_engine.successors import check_replacements_can_start
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_files import plan_restore_files
 from api.http.errors import Conflict
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from api.specs.stored_inputs import limit_to_author_permissions
 from api.stacks.settings.rollback import (
     RestoredSettings,
-    restore_all_settings,
+    restore_exact_settings,
     restore_settings,
     revert_deploy_settings,
 )
 from api.views.stack import find_files_secret
-from consensus.apply.stack_objects import map_stopped
+from consensus.apply.stack_objects import map_stopped_replica_counts
 from consensus.authorization.access import VIEW_ENV
 from consensus.commands import AnyCommand, SetStackCheckpoint
 from consensus.log.features import STACK_DEPLOYS, STORED_SOURCES
@@ -45,13 +45,13 @@ from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, Stac
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.queries.apps import data_uses
 from consensus.queries.security.delegates import has_node_privileges
-from consensus.queries.stacks.stack_deploys import find_row, list_deploys
-from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 
-class Rollback(Struct, frozen=True):
+class CheckpointRollback(Struct, frozen=True):
     """A planned rollback of a stack to its checkpoint.
 
     Attributes:
@@ -60,32 +60,32 @@ class Rollback(Struct, frozen=True):
         record: the command that stores the next checkpoint.
     """
 
-    plan: Plan
+    plan: DeployPlan
     warnings: list[str]
     files: Mapping[str, Operation]
     record: SetStackCheckpoint
 
 
-async def prepare_rollback(
+async def prepare_checkpoint_rollback(
     call: Call, known: StackCheckpoint, failed: Sequence[str] | None, row: StackDeploy | None = None
-) -> Rollback:
+) -> CheckpointRollback:
     """Plan a rollback to a checkpoint. Raises ApiError.
 
     `failed` names the services that made the deploy fail, and is None if a user requests the rollback of a successful
     deploy. `row` is the deploy in progress, if any. Manual changes made during that deploy are kept.
     """
     state, stack = call.state, known.stack
-    replaced = _add_last_successes(state, stack, known.before)
+    replaced = _add_last_good_one_shot_specs(state, stack, known.before)
     replaced = replaced if row is None else omit_objects(replaced, row.overridden)
     deploys = (each for each in list_deploys(state, stack) if each.checkpoint == known.id)
     if (undone := next(deploys, None) or find_current_deploy(state, stack)) is not None:
-        replaced = await trio.to_thread.run_sync(keep_rotations, state, stack, replaced, undone)
+        replaced = await trio.to_thread.run_sync(keep_rotated_versions, state, stack, replaced, undone)
     if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
-        replaced = omit_stops(state, stack, replaced)
+        replaced = keep_started_services(state, stack, replaced)
     if failed is None:
         settings = await restore_settings(call, stack, replaced)
     elif is_by_person or state.feature_level < STORED_SOURCES or not isinstance(undone := row or undone, StackDeploy):
-        settings = await restore_all_settings(call, stack, replaced)
+        settings = await restore_exact_settings(call, stack, replaced)
     else:
         settings = await revert_deploy_settings(call, replaced, undone)
     plan, warnings = await trio.to_thread.run_sync(
@@ -100,22 +100,24 @@ async def prepare_rollback(
         )
     )
     if is_by_person:
-        check_successors(state, stack, plan.changes)
+        check_replacements_can_start(state, stack, plan.changes)
     warnings += settings.warnings
     if failed is None:
         warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
-    before = capture_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
-    checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_id(), before=before)
+    before = capture_objects(state, stack, list_changed_names(plan.changes)) if failed is None else known.earlier
+    checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_checkpoint_id(), before=before)
     # A git-deployed stack records no failure here, since its status already shows the failed pipeline run.
     if failed and not known.is_of_run:
         secret = find_files_secret(state, stack)
         failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
-        checkpoint = StackCheckpoint(stack=stack, id=make_id(), before=before or ReplacedObjects(), failure=failure)
+        checkpoint = StackCheckpoint(
+            stack=stack, id=make_checkpoint_id(), before=before or ReplacedObjects(), failure=failure
+        )
     files = await plan_restore_files(call, stack, known.before.files_version)
-    return Rollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
+    return CheckpointRollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
 
 
-def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> ReplacedObjects:
+def _add_last_good_one_shot_specs(state: State, stack: str, before: ReplacedObjects) -> ReplacedObjects:
     """Return the rollback target `before` with the last successful spec of each failed one-shot service.
 
     One-shot services, such as migrations, run to completion. An earlier deploy may have left them in a failed state,
@@ -136,7 +138,7 @@ def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> Re
 async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
     """Roll the stack back to its checkpoint. Returns None if there is nothing to roll back. Raises ApiError."""
     known = call.state.last_deploys.get(stack)
-    if (known is None or (known.is_spent and known.failure is not None)) and failed is None:
+    if (known is None or (known.has_nothing_to_roll_back and known.failure is not None)) and failed is None:
         earlier = f"`hivemind stack history {stack}` lists the deploys for --to, and " * bool(
             list_deploys(call.state, stack)
         )
@@ -146,32 +148,32 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
     if known is not None and checkpoint not in (None, known.id):
         raise Conflict(f"stack {stack!r} was deployed again meanwhile, so nothing is rolled back")
     is_foreign = known is not None and call.identity.run is not None and not known.is_of_run
-    if known is None or is_foreign or (failed and not known.before.has_broken(failed)):
+    if known is None or is_foreign or (failed and not known.before.caused_any_failure(failed)):
         return None
-    rollback = await prepare_rollback(call, known, failed)
+    rollback = await prepare_checkpoint_rollback(call, known, failed)
     plan, row, record = rollback.plan, None, rollback.record
     of_layers = await warn_of_layer_data(call, plan) if failed is None else []
     if is_migrating(plan) or (failed is None and awaits_restore(plan)):
         return replace(await _queue_rollback(call, known, plan), warnings=of_layers)
-    records: list[AnyCommand] = [record, *plan_rendering(plan)]
+    records: list[AnyCommand] = [record, *plan_rendering_write(plan)]
     if plan.state.feature_level >= STACK_DEPLOYS:
-        row = make_row(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
+        row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
         # Only a requested rollback can be undone.
         own = "" if record.checkpoint is None or failed is not None else record.checkpoint.id
-        records.append(plan_begin(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
+        records.append(plan_deploy_start(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
     call.is_recovery = failed is not None
     done = await execute(call, plan.changes, rollback.files, records)
-    warnings = [*of_layers, *rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)]
+    warnings = [*of_layers, *rollback.warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)]
     return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
 
 
-async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Deployed:
+async def _queue_rollback(call: Call, known: StackCheckpoint, plan: DeployPlan) -> Deployed:
     """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
     await dry_run_plan(call, plan.changes, applied=False)
-    row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
+    row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
-    await execute(call, [], {}, [plan_begin(plan, row, pending)])
+    await execute(call, [], {}, [plan_deploy_start(plan, row, pending)])
     return Deployed(list(map(describe_object, plan.changes)), [], deploy=row.number)
 
 
@@ -179,7 +181,7 @@ class DeployRollback(Struct, frozen=True):
     """A planned rollback to the earlier deploy `row`, including the operations that restore its files."""
 
     row: StackDeploy
-    plan: Plan
+    plan: DeployPlan
     settings: RestoredSettings
     warnings: list[str]
     files: Mapping[str, Operation]
@@ -192,8 +194,8 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
     """
     state, stack = call.state, row.stack
     call.identity.authorise_in(VIEW_ENV, stack)
-    rely_on_mounted_data(call, stack, row.objects)
-    objects = omit_stops(state, stack, add_deletions(state, stack, row.objects))
+    limit_to_mounted_data_authors(call, stack, row.objects)
+    objects = keep_started_services(state, stack, mark_newer_objects_deleted(state, stack, row.objects))
     settings = await restore_settings(call, stack, objects, row, restores_added=restores_added)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
@@ -203,7 +205,7 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
             settings.objects,
             is_requested=True,
             # Like a deploy, this starts all services of a stopped stack.
-            unsized=set(row.unsized).difference(settings.sized, map_stopped(state, stack)),
+            unsized=set(row.unsized).difference(settings.sized, map_stopped_replica_counts(state, stack)),
             secrets=settings.secrets,
         )
     )
@@ -219,11 +221,11 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
     return DeployRollback(row, plan, settings, warnings, files)
 
 
-async def deploy_rollback(call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False) -> Deployed:
+async def submit_rollback(call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False) -> Deployed:
     """Submit a rollback as an atomic deploy with the caller's permissions. Raises ApiError."""
     row, plan, more = rollback.row, rollback.plan, {**rollback.files, **rollback.settings.operations}
     source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
-    submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
+    submission = SubmitOptions(atomic=True, timeout_s=timeout_s, source=source)
     if dry_run:
         await dry_run_plan(call, plan.changes, more, applied=not must_queue(plan, submission))
         done = Deployed(
@@ -231,24 +233,24 @@ async def deploy_rollback(call: Call, rollback: DeployRollback, timeout_s: float
         )
     else:
         done = await submit(call, plan, submission, more)
-    return replace(done, warnings=[*rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)])
+    return replace(done, warnings=[*rollback.warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)])
 
 
-def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:
-    may_read = call.identity.reach(get_read_need("jobs")).holds
+def _list_outdated_job_warnings(call: Call, plan: DeployPlan) -> list[str]:
+    may_read = call.identity.reach(get_read_permission("jobs")).holds
     return list(map(str, warn_of_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
 
 
-def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> ReplacedObjects:
+def mark_newer_objects_deleted(state: State, stack: str, recorded: ReplacedObjects) -> ReplacedObjects:
     """Return a deploy's recorded objects, marking objects added to the stack since then for deletion (None)."""
     objects = {field: dict(getattr(recorded, field)) for field in MEMBER_KINDS.values()}
-    for kind, spec in list_members(state, stack):
+    for kind, spec in list_stack_objects(state, stack):
         if HOOK_LABEL not in spec.labels:
             objects[MEMBER_KINDS[kind]].setdefault(short(spec.name), None)
     return replace(recorded, **objects)
 
 
-def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> None:
+def limit_to_mounted_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
     """Limit the request to the permissions of the authors of secrets and configs that privileged services mount.
 
     Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
@@ -257,6 +259,6 @@ def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> No
         for table in data_uses.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ():
             assert spec is not None
             for mount in data_uses.list_data_mounts(spec, table):
-                data = find_row(call.state, table, stack, mount.name)
+                data = find_row_by_name(call.state, table, stack, mount.name)
                 if data is not None and (mount.used_version or data.version) in data.versions:
                     limit_to_author_permissions(call, data, stack, mount.used_version or 0)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
 from consensus.model.volume import COMPOSE_NAME_LABEL
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -23,7 +23,7 @@ def warn_about_same_name_volumes(
     """
     own = {key: each.labels.get(COMPOSE_NAME_LABEL, "") for key, each in wanted.volumes.items() if each.type == "local"}
     for key, name in () if stack in state.previews else sorted((own | {key: key for key in wanted.external}).items()):
-        present = state.volumes.get(find_or_make_key(map_namespaces(state, "volumes"), stack, key))
+        present = state.volumes.get(find_or_make_key(make_namespace_lookup(state, "volumes"), stack, key))
         if present is not None and (present.type != "local" or state.list_volume_users(present.name)):
             continue
         found = {state.volumes[each].namespace for each in state.find(lookups.VOLUMES_BY_COMPOSE_NAME, name)}

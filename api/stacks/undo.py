@@ -8,16 +8,16 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.losses import warn_of_unmounted_volumes
-from api.deploy_engine.rollback_settings import choose_settings, list_changed_variables, list_volume_mounts
-from api.deploy_engine.route_guards import name_route
-from api.deploy_engine.settings_store import load_deployed, load_version
+from api.deploy_engine.rollback_settings import list_changed_variables, list_volume_mounts, merge_rollback_settings
+from api.deploy_engine.route_guards import format_route
+from api.deploy_engine.settings_store import load_own_settings, load_settings_version
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from api.stacks.deploying import StackAnswer
-from api.stacks.rollbacks import deploy_rollback, prepare_rollback_to_deploy
-from api.views.stack_history import describe_entry, describe_version
+from api.stacks.rollbacks import prepare_rollback_to_deploy, submit_rollback
+from api.views.stack_history import describe_history_entry, describe_version
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.restore import Restore
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
@@ -25,7 +25,7 @@ from consensus.model.stack_settings import StackSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stacks.git_stacks import find_stack_pipeline, list_newest_runs
 from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_history import Entry, list_entries
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
@@ -57,18 +57,18 @@ async def undo_change(
     """Roll back to the `chosen` deploy, or by default to the deploy before the last change. Raises ApiError."""
     state = call.state
     undone, target = _find_last_change(call, stack) if chosen is None else (None, chosen)
-    today = load_deployed(call, stack)
+    today = load_own_settings(call, stack)
     rollback = await prepare_rollback_to_deploy(call, target, restores_added=chosen is None)
     settings = rollback.settings.settings or today
     planned = rollback.plan.changes
     old = {each.name: each.before for each in planned if isinstance(each.before, WorkloadSpec)}
     new = {each.name: each.after for each in planned if isinstance(each.after, WorkloadSpec)}
     warnings = [*warn_of_unmounted_volumes(state, stack, old, new), *_warn_about_running_builds(state, stack)]
-    done = await deploy_rollback(call, rollback, timeout_s, dry_run=dry_run)
+    done = await submit_rollback(call, rollback, timeout_s, dry_run=dry_run)
     if undone is None:
-        undoes, skips = f"Returns to {_name_deploy(call, target)}.", []
+        undoes, skips = f"Returns to {_format_deploy_title(call, target)}.", []
     else:
-        undoes = f"Undoes {_name_deploy(call, undone)}, and returns to deploy {target.number}."
+        undoes = f"Undoes {_format_deploy_title(call, undone)}, and returns to deploy {target.number}."
         skips = [row.number for row in list_deploys(state, stack) if row.number > undone.number and row.source.settings]
     return StackUndoAnswer(
         name=stack,
@@ -76,7 +76,7 @@ async def undo_change(
         restores=target.number,
         undoes=undoes,
         changes=list(_describe_changes(state, target, planned, today, settings)),
-        keeps=list(_describe_kept(settings, rollback.settings.kept)),
+        keeps=list(_describe_kept_objects(settings, rollback.settings.kept)),
         skips=skips,
         **asdict(replace(done, warnings=[*done.warnings, *warnings])),
     )
@@ -97,7 +97,7 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
     rows, current = list_deploys(call.state, stack), find_current_deploy(call.state, stack)
     if current is None:
         raise Conflict(f"stack {stack!r} has no successful deploy to return to")
-    history = [each for each in list_entries(call.state, stack) if each.position is not None]
+    history = [each for each in list_history_entries(call.state, stack) if each.position is not None]
     restores = [each for each in history if isinstance(each.row, Restore) and each.row.is_swapped]
     undone: StackDeploy | None = None
     target = _find_successful_deploy(rows, current.number)
@@ -118,16 +118,16 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
             f"the last change of stack {stack!r} is the restore {restores[-1].number}. `hivemind backup undo {stack}`"
             f" reverts it with its data, and `hivemind stack history {stack} --all` lists the deploys for --to"
         )
-    if undone is None or target is None or not _has_own_services(call, target):
+    if undone is None or target is None or not _has_non_database_services(call, target):
         raise Conflict(
             f"stack {stack!r} has no earlier version of its code or settings from before its last change; `hivemind"
             f" stack history {stack} --all` lists the deploys for --to. Rollbacks keep databases, volumes and domains,"
             " which `database rm`, `unset` and `domain rm` remove"
         )
-    if reason := _explain_no_effect(history[-1], undone) or _explain_saved_build(call, rows[-1]):
+    if reason := _explain_nothing_to_undo(history[-1], undone) or _explain_undeployed_settings(call, rows[-1]):
         # Otherwise `deploy || rollback` would also revert the last good change.
         command = f"hivemind rollback {stack} --stack --to {target.number}"
-        raise Conflict(f"{reason}; to undo {_name_deploy(call, undone)}, run `{command}`")
+        raise Conflict(f"{reason}; to undo {_format_deploy_title(call, undone)}, run `{command}`")
     return undone, target
 
 
@@ -137,7 +137,7 @@ def _find_successful_deploy(rows: list[StackDeploy], number: int) -> StackDeploy
     return next((row for row in good if row.number <= number), None)
 
 
-def _explain_no_effect(last: Entry, undone: StackDeploy) -> str:
+def _explain_nothing_to_undo(last: HistoryEntry, undone: StackDeploy) -> str:
     """Explain why the newest history entry left nothing to undo, or return "" if it can be undone."""
     if isinstance(last.row, StackDeploy):
         if last.row.status is StackDeployStatus.ROLLING_BACK:
@@ -149,10 +149,10 @@ def _explain_no_effect(last: Entry, undone: StackDeploy) -> str:
     return ""
 
 
-def _explain_saved_build(call: Call, newest: StackDeploy) -> str:
+def _explain_undeployed_settings(call: Call, newest: StackDeploy) -> str:
     """Return an explanation if the last change only saved build settings without a deploy, or "" otherwise."""
-    deployed = load_version(call, newest.stack, newest.objects.settings_version)
-    names = [] if deployed is None else load_deployed(call, newest.stack).build.list_differences(deployed.build)
+    deployed = load_settings_version(call, newest.stack, newest.objects.settings_version)
+    names = [] if deployed is None else load_own_settings(call, newest.stack).build.list_differences(deployed.build)
     reason = f"the last change is of the build settings ({', '.join(names)}), and was not deployed"
     return f"{reason}; `hivemind set` and `unset` revert it" if names else ""
 
@@ -166,24 +166,26 @@ def _survives_rollback(call: Call, before: StackDeploy, row: StackDeploy) -> boo
         has_same_code = bool(row.source.settings) and before.source.commit == row.source.commit
     if not (has_same_code or row.changes_nothing):
         return False
-    earlier, later = (load_version(call, row.stack, each.objects.settings_version) for each in (before, row))
+    earlier, later = (load_settings_version(call, row.stack, each.objects.settings_version) for each in (before, row))
     if earlier is None or later is None:
         return False
-    restored, _ = choose_settings(earlier, later, StoredSource() if old is None else old.source, restores_added=True)
+    restored, _ = merge_rollback_settings(
+        earlier, later, StoredSource() if old is None else old.source, restores_added=True
+    )
     return all(getattr(restored, name) == getattr(later, name) for name in ("all_variables", "services", "build"))
 
 
-def _has_own_services(call: Call, row: StackDeploy) -> bool:
+def _has_non_database_services(call: Call, row: StackDeploy) -> bool:
     """Return whether a deploy has any service other than added databases.
 
     A database may be added before the first deploy of the files. Rolling back to that point would delete the site.
     """
-    settings = load_version(call, row.stack, row.objects.settings_version) or StackSettings()
+    settings = load_settings_version(call, row.stack, row.objects.settings_version) or StackSettings()
     return any(spec and name not in settings.databases for name, spec in (row.objects.apps | row.objects.jobs).items())
 
 
-def _name_deploy(call: Call, row: StackDeploy) -> str:
-    entry = describe_entry(call.state, Entry((row.number, 0), row), call.now_s, call.deps.deploy_watch_s)
+def _format_deploy_title(call: Call, row: StackDeploy) -> str:
+    entry = describe_history_entry(call.state, HistoryEntry((row.number, 0), row), call.now_s, call.deps.deploy_watch_s)
     return f"deploy {row.number} ({'rollback ' * (entry.kind == 'rollback')}{entry.title})"
 
 
@@ -199,23 +201,23 @@ def _describe_changes(
         yield f"build settings: {names}"
     manual = map_manual_changes(state, stack)
     for each in (each for each in planned if each.kind in ("app", "job") and each.verb != "none"):
-        fields = _list_fields(state, each)
+        fields = _list_changed_spec_fields(state, each)
         by_hand = [name for name in fields if name in manual.get(each.name, ())]
         remark = f" (reverts the manual change of {', '.join(by_hand)})" * bool(by_hand)
         yield f"{each.verb} {each.name}{': ' * bool(fields)}{', '.join(fields)}{remark}"
 
 
-def _list_fields(state: State, planned: PlannedChange) -> list[str]:
+def _list_changed_spec_fields(state: State, planned: PlannedChange) -> list[str]:
     before, after = planned.before, planned.after
     if not (isinstance(before, WorkloadSpec) and isinstance(after, WorkloadSpec)):
         return []
-    fields = list_changed_fields(as_written(state, before, pins=True), after)
+    fields = list_changed_fields(to_user_facing_spec(state, before, pins=True), after)
     return sorted({*fields, *["image"] * (before.pinned_image != after.pinned_image)})
 
 
-def _describe_kept(settings: StackSettings, kept: frozenset[str]) -> Iterator[str]:
+def _describe_kept_objects(settings: StackSettings, kept: frozenset[str]) -> Iterator[str]:
     yield from (f"database {name}, with its data and password" for name in settings.databases)
     yield from (f"service {name}" for name in sorted(kept - settings.databases.keys()))
     for name, each in sorted(settings.services.items()):
         yield from (f"volume {one.value['name']} at {one.path[1]} in {name}" for one in list_volume_mounts(each))
-        yield from (f"domain {name_route(route)}{', with its guards' * route.is_guarded}" for route in each.routes)
+        yield from (f"domain {format_route(route)}{', with its guards' * route.is_guarded}" for route in each.routes)

@@ -11,7 +11,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind
 from consensus.model.node import Node, NodeStatus, format_node_ids
-from consensus.queries.network.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
 from consensus.store.state import State
 from runtime.addresses.services import AddressStatus
 
@@ -102,13 +102,15 @@ def make_address_item(
         holders = sorted(each for each in answers if answers[each].get(row.address, AddressStatus()).held)
     else:
         holders = [each for each in answers if each == row.assigned_to and not row.suspended]
-    nodes = [node for node in list_candidates(state, row) if node.status is not NodeStatus.LEFT]
+    nodes = [node for node in list_candidate_nodes(state, row) if node.status is not NodeStatus.LEFT]
     candidates = [_describe_candidate(node, row, answers.get(node.id), holds=node.id in holders) for node in nodes]
     possible = [node.id for node in nodes] if row.provider is None else filter(None, [row.assigned_to])
-    status, message = _summarise(row, holders, candidates, silent=[each for each in possible if each not in answers])
+    status, message = _summarise_address_status(
+        row, holders, candidates, silent=[each for each in possible if each not in answers]
+    )
     if row.wanted_at not in (None, row.assigned_to) and not row.suspended:
         message = f"moving to {row.wanted_at} at provider {row.provider}"
-    if (alert := state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(row.address))) is not None:
+    if (alert := state.alerts.get(AlertKind.ADDRESS_STUCK.get_lifecycle_id(row.address))) is not None:
         message = alert.message.removeprefix(f"floating address {row.address}: ")
     return FloatingAddressItem(
         address=row.address,
@@ -143,7 +145,7 @@ def _describe_candidate(
     return AddressCandidate(node_id=node.id, state=state, interface=own.interface or None, message=message)
 
 
-def _summarise(
+def _summarise_address_status(
     row: FloatingAddress, holders: Sequence[str], candidates: Sequence[AddressCandidate], *, silent: Sequence[str]
 ) -> tuple[AddressState, str]:
     """Return the address's overall status and a message.

@@ -15,25 +15,25 @@ from api.views.container import (
     describe_task_state,
     display_health,
     display_status,
+    find_revision_number,
+    format_optional_time,
     is_engine_down,
     is_node_restarting,
     is_state_unknown,
     list_observed_findings,
-    mount_views,
-    port_views,
-    resources_view,
-    revision_number,
-    time_or_none,
+    make_mount_views,
+    make_port_views,
+    make_resources_view,
 )
 from api.views.deployment import deployment_message
-from api.views.durable_responses import DurabilityView, make_durability
-from api.views.fields import same_fields
+from api.views.durable_responses import DurabilityView, make_durability_view
+from api.views.fields import extract_struct_fields
 from api.views.findings import FindingView
-from api.views.guard_warnings import warn_of_replicas
-from api.views.image_scan import ImageScanView, scans_of_app
+from api.views.guard_warnings import warn_of_unrestricted_replicas
+from api.views.image_scan import ImageScanView, list_app_scans
 from api.views.image_update import ImageCheckView, describe_image_check
 from api.views.port_warnings import warn_of_closed_port
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
@@ -53,14 +53,14 @@ from consensus.model.strategy import Amount, Strategy
 from consensus.model.task import Health, Task, TaskState
 from consensus.model.workload import Toleration
 from consensus.queries.apps.dependencies import find_failed_dependency
-from consensus.queries.apps.first_start import choose_watch_s
+from consensus.queries.apps.first_start import choose_monitor_period_s
 from consensus.queries.apps.followed_apps import awaits_restart
 from consensus.queries.apps.new_versions import find_new_versions
 from consensus.queries.backups.restores import is_held
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.nodes.stranded import list_stranded_volumes
-from consensus.store.anonymous_volumes import describe_loss
-from consensus.store.names import make_reference
+from consensus.store.anonymous_volumes import warn_about_data_loss_risk
+from consensus.store.names import make_shortest_reference
 from consensus.store.state import State
 
 V = TypeVar("V", bound=Struct)
@@ -119,7 +119,7 @@ class AutoscaleView(Struct, frozen=True, kw_only=True):
     last: AutoscaledView | None
 
 
-def _autoscale_view(app: App) -> AutoscaleView | None:
+def _make_autoscale_view(app: App) -> AutoscaleView | None:
     rule, done = app.spec.autoscale, app.autoscaled
     if rule is None:
         return None
@@ -128,12 +128,12 @@ def _autoscale_view(app: App) -> AutoscaleView | None:
         if done is None
         else AutoscaledView(format_utc(done.at_s), done.previous_replicas, done.replicas, done.reason)
     )
-    return AutoscaleView(**same_fields(type(rule), rule), last=last)
+    return AutoscaleView(**extract_struct_fields(type(rule), rule), last=last)
 
 
 def _copy_to_view(view: type[V], value: Struct) -> V:
     """Build a `view` struct from the same-named fields of `value`."""
-    return view(**same_fields(view, value))
+    return view(**extract_struct_fields(view, value))
 
 
 class AppContainer(Struct, frozen=True, omit_defaults=True):
@@ -179,8 +179,8 @@ def _container(state: State, task: Task) -> AppContainer:
         findings=list_observed_findings(state, task, task.status),
         restart_count=task.status.restart_count,
         unexpected_restarts=task.status.unexpected_restarts,
-        started_at=time_or_none(task.status.started_at_s),
-        revision=revision_number(state, task),
+        started_at=format_optional_time(task.status.started_at_s),
+        revision=find_revision_number(state, task),
         standby=state.is_on_standby(task),
         retired=not task.wanted,
     )
@@ -331,7 +331,7 @@ def _running(state: State, task: Task) -> bool:
 
 
 def _is_recycling(state: State, task: Task) -> bool:
-    return task.status.is_recycling and not is_state_unknown(state, task)
+    return task.status.is_restarting_cleanly and not is_state_unknown(state, task)
 
 
 def _has_failed(task: Task) -> bool:
@@ -343,7 +343,7 @@ def _is_malfunctioning(task: Task) -> bool:
     return task.status.keeps_crashing or task.status.find(*ABOUT_PORTS) is not None
 
 
-def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
+def _compute_app_status(state: State, app: App, tasks: Sequence[Task]) -> str:
     wanted = app.spec.replicas
     if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
         return "suspended"
@@ -367,7 +367,7 @@ def _status(state: State, app: App, tasks: Sequence[Task]) -> str:
     return "completed" if completed >= wanted > 0 else "deploying"
 
 
-def app_item(state: State, app: App) -> AppItem:
+def make_app_item(state: State, app: App) -> AppItem:
     tasks = [state.tasks[task_id] for task_id in state.task_ids_by_app.get(app.name, ())]
     tasks = [task for task in tasks if not state.is_on_standby(task)]
     running = sum(_running(state, task) for task in tasks)
@@ -379,50 +379,58 @@ def app_item(state: State, app: App) -> AppItem:
         image_digest=known_digest(app.spec.image, app.spec.image_digest),
         replicas=wanted,
         running_replicas=running,
-        status=_status(state, app, tasks),
+        status=_compute_app_status(state, app, tasks),
         service=short(app.service_name),
         created_at=format_utc(app.created_at_s),
         updated_at=format_utc(app.updated_at_s),
-        ports=port_views(app.spec.ports),
+        ports=make_port_views(app.spec.ports),
         domains=list(dict.fromkeys(route.domain for route in app.spec.routes)),
         labels=dict(app.spec.labels),
     )
 
 
-def _name_failed_dependency(state: State, app: App) -> str | None:
+def _find_failed_dependency_name(state: State, app: App) -> str | None:
     may_wait = app.spec.depends_on and app.spec.replicas
     failed = find_failed_dependency(state, app.name, app.revision) if may_wait else None
-    return None if failed is None else make_reference(map_namespaces(state, "apps"), app.spec.namespace, failed.app)
+    return (
+        None
+        if failed is None
+        else make_shortest_reference(make_namespace_lookup(state, "apps"), app.spec.namespace, failed.app)
+    )
 
 
 def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> AppDetail:
     tasks = state.list_app_tasks(app.name)
     wanted = [task for task in tasks if task.wanted and not state.is_on_standby(task)]
-    item, spec, deployment = app_item(state, app), as_written(state, app.spec), state.find_deployment(app)
+    item, spec, deployment = make_app_item(state, app), to_user_facing_spec(state, app.spec), state.find_deployment(app)
     check = spec.health_check
     settings = {name: getattr(spec, name) for name in AppDetail.__struct_fields__ if name in AppSpec.__struct_fields__}
     views = {
-        "resources": resources_view(spec.resources),
-        "volumes": mount_views(spec),
+        "resources": make_resources_view(spec.resources),
+        "volumes": make_mount_views(spec),
         "health_check": None if check is None else _copy_to_view(HealthCheckView, check),
         "restart": _copy_to_view(RestartView, spec.restart),
         "depends_on": [_copy_to_view(DependencyView, dependency) for dependency in spec.depends_on],
-        "autoscale": _autoscale_view(app),
+        "autoscale": _make_autoscale_view(app),
     }
     awaits_update = awaits_restart(state, app) or find_new_versions(state, app) is not None
-    loss = describe_loss(state, app.name, spec) if app.name in state.app_volumes else None
+    loss = warn_about_data_loss_risk(state, app.name, spec) if app.name in state.app_volumes else None
     return AppDetail(
-        **{**settings, **same_fields(AppItem, item), **views},
+        **{**settings, **extract_struct_fields(AppItem, item), **views},
         containers=[_container(state, task) for task in tasks],
         outdated_replicas=len(wanted) if awaits_update else sum(map(state.is_outdated, wanted)),
-        failed_dependency=_name_failed_dependency(state, app),
+        failed_dependency=_find_failed_dependency_name(state, app),
         deployment_id=app.rollout or None,
         deployment_message=None if deployment is None else deployment_message(state, app, deployment, now_s),
-        deploy_watch_s=choose_watch_s(app, deploy_watch_s),
+        deploy_watch_s=choose_monitor_period_s(app, deploy_watch_s),
         revision=app.revision,
         generation=app.generation,
         image_check=describe_image_check(state, app),
-        durable_responses=make_durability(state, spec.namespace) if spec.has_durable_routes else None,
-        image_scans=scans_of_app(state, app, now_s),
-        warnings=[*([loss] if loss else []), *warn_of_replicas(state, app), *warn_of_closed_port(state, app, now_s)],
+        durable_responses=make_durability_view(state, spec.namespace) if spec.has_durable_routes else None,
+        image_scans=list_app_scans(state, app, now_s),
+        warnings=[
+            *([loss] if loss else []),
+            *warn_of_unrestricted_replicas(state, app),
+            *warn_of_closed_port(state, app, now_s),
+        ],
     )

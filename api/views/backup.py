@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
-from api.views.fields import same_fields
-from api.views.owner import name_owner
+from api.views.container import format_optional_time
+from api.views.fields import extract_struct_fields
+from api.views.owner import find_owner_name
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import (
     BackupResult,
@@ -128,7 +128,7 @@ class BackupScheduleDetail(BackupScheduleItem, frozen=True, kw_only=True):
     last_verification: BackupResultItem | None = None
 
 
-def warn_of_retention(spec: BackupTiming, namespace: str) -> list[str]:
+def warn_of_missing_retention(spec: BackupTiming, namespace: str) -> list[str]:
     if spec.keep != Retention():
         return []
     command = f"hivemind volume backup-schedule update {format_for_command(spec.name, namespace)} --keep-count N"
@@ -136,7 +136,7 @@ def warn_of_retention(spec: BackupTiming, namespace: str) -> list[str]:
 
 
 def hide_secret_key(target: Target) -> DirectoryTarget | S3Body:
-    return S3Body(**same_fields(S3Place, target)) if isinstance(target, S3Target) else target
+    return S3Body(**extract_struct_fields(S3Place, target)) if isinstance(target, S3Target) else target
 
 
 def describe_target(target: Target) -> str:
@@ -145,7 +145,7 @@ def describe_target(target: Target) -> str:
     return target.path
 
 
-def _status(running: BackupRun | None, last: BackupResult | None) -> str | None:
+def _compute_backup_status(running: BackupRun | None, last: BackupResult | None) -> str | None:
     if running is not None:
         return "running"
     return None if last is None else "failed" if last.error else "succeeded"
@@ -158,7 +158,7 @@ def _next_backup_s(schedule: BackupSchedule) -> float | None:
     return None if due_s == float("inf") else due_s
 
 
-def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupScheduleItem:
+def make_backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupScheduleItem:
     spec, last, good = schedule.spec, schedule.last, schedule.last_good
     return BackupScheduleItem(
         name=short(spec.name),
@@ -170,40 +170,40 @@ def backup_schedule_item(state: State, schedule: BackupSchedule) -> BackupSchedu
         target=describe_target(spec.target),
         encrypted=spec.passphrase_sealed is not None,
         suspended=spec.suspended,
-        status=_status(schedule.running, last) or "waiting",
+        status=_compute_backup_status(schedule.running, last) or "waiting",
         running_since=None if schedule.running is None else format_utc(schedule.running.started_at_s),
         last_success_at=None if good is None else format_utc(good.started_at_s),
         last_stored=None if good is None else good.stored,
         last_error=None if last is None else last.error or last.warning or None,
         failures=schedule.failures,
         skipped=schedule.skipped,
-        next_backup_at=time_or_none(_next_backup_s(schedule)),
+        next_backup_at=format_optional_time(_next_backup_s(schedule)),
         created_at=format_utc(schedule.created_at_s),
         updated_at=format_utc(schedule.updated_at_s),
-        verification=_status(schedule.verifying, schedule.last_verification),
+        verification=_compute_backup_status(schedule.verifying, schedule.last_verification),
         verified_at=None if schedule.last_verification is None else format_utc(schedule.last_verification.ended_at_s),
-        warnings=warn_of_retention(spec, state.volumes[spec.volume].namespace),
-        owner=name_owner(state, "backup-schedule", spec.name),
+        warnings=warn_of_missing_retention(spec, state.volumes[spec.volume].namespace),
+        owner=find_owner_name(state, "backup-schedule", spec.name),
     )
 
 
-def backup_schedule_detail(state: State, schedule: BackupSchedule) -> BackupScheduleDetail:
-    item, verified = backup_schedule_item(state, schedule), schedule.last_verification
-    last = None if schedule.last is None else _result_item(schedule.last)
+def make_backup_schedule_detail(state: State, schedule: BackupSchedule) -> BackupScheduleDetail:
+    item, verified = make_backup_schedule_item(state, schedule), schedule.last_verification
+    last = None if schedule.last is None else _make_result_item(schedule.last)
     return BackupScheduleDetail(
-        **same_fields(BackupScheduleItem, item),
+        **extract_struct_fields(BackupScheduleItem, item),
         last=last,
-        spec=_without_secrets(schedule.spec),
-        last_verification=None if verified is None else _result_item(verified),
+        spec=_make_redacted_body(schedule.spec),
+        last_verification=None if verified is None else _make_result_item(verified),
     )
 
 
-def _without_secrets(spec: BackupSpec) -> ScheduleBody:
-    fields = {**same_fields(BackupTiming, spec), "name": short(spec.name), "volume": short(spec.volume)}
+def _make_redacted_body(spec: BackupSpec) -> ScheduleBody:
+    fields = {**extract_struct_fields(BackupTiming, spec), "name": short(spec.name), "volume": short(spec.volume)}
     return ScheduleBody(**fields, target=hide_secret_key(spec.target), dump=spec.dump)
 
 
-def _result_item(result: BackupResult) -> BackupResultItem:
+def _make_result_item(result: BackupResult) -> BackupResultItem:
     return BackupResultItem(
         number=result.number,
         node_id=result.node_id,

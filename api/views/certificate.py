@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.model.certificate import Certificate, Source
 from consensus.model.namespace import short
@@ -59,8 +59,8 @@ def _fields(row: Certificate, now_s: float) -> dict[str, object]:
         "status": status,
         "reason": reason,
         "issuer": None if issued is None else issued.issuer,
-        "expires_at": time_or_none(None if issued is None else issued.not_after_s),
-        "renews_at": time_or_none(None if row.source == "uploaded" else _renewal_s(row)),
+        "expires_at": format_optional_time(None if issued is None else issued.not_after_s),
+        "renews_at": format_optional_time(None if row.source == "uploaded" else _find_next_renewal_s(row)),
         "created_at": format_utc(row.created_at_s),
         "updated_at": format_utc(row.updated_at_s),
     }
@@ -77,16 +77,16 @@ def _state(row: Certificate, now_s: float) -> tuple[Status, str]:
     return "valid", reason or issued.remark
 
 
-def _renewal_s(row: Certificate) -> float | None:
+def _find_next_renewal_s(row: Certificate) -> float | None:
     if row.failure is not None:
         return row.failure.retry_at_s
     return None if row.issued is None else row.issued.renewal_s
 
 
-def certificate_item(row: Certificate, now_s: float) -> CertificateItem:
+def make_certificate_item(row: Certificate, now_s: float) -> CertificateItem:
     return CertificateItem(**_fields(row, now_s))  # type: ignore[arg-type]
 
 
-def certificate_detail(row: Certificate, now_s: float) -> CertificateDetail:
+def make_certificate_detail(row: Certificate, now_s: float) -> CertificateDetail:
     chain = "" if row.issued is None else row.issued.chain
     return CertificateDetail(**_fields(row, now_s), chain=chain)  # type: ignore[arg-type]

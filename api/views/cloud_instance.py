@@ -46,7 +46,7 @@ class CloudInstanceItem(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def instance_items(state: State, found: FoundInstances, provider: str = "") -> Iterator[CloudInstanceItem]:
+def list_instance_items(state: State, found: FoundInstances, provider: str = "") -> Iterator[CloudInstanceItem]:
     """Yield the machines that providers list, then the cluster's own machines that are missing from the lists.
 
     If `provider` is given, only that provider's missing machines are added.
@@ -58,14 +58,16 @@ def instance_items(state: State, found: FoundInstances, provider: str = "") -> I
         for instance in instances:
             machine = own.get(instance.operation) if instance.cluster == cluster else None
             listed.add(instance.operation)
-            yield instance_item(state, name, machine, instance)
+            yield make_instance_item(state, name, machine, instance)
     troubles = {trouble.provider: trouble.message for trouble in found.troubles}
     for machine in own.values():
         if machine.operation not in listed and provider in ("", machine.spec.provider):
-            yield managed_instance_item(state, machine, troubles)
+            yield make_item_from_machine_record(state, machine, troubles)
 
 
-def managed_instance_item(state: State, machine: CloudMachine, troubles: Mapping[str, str] = {}) -> CloudInstanceItem:
+def make_item_from_machine_record(
+    state: State, machine: CloudMachine, troubles: Mapping[str, str] = {}
+) -> CloudInstanceItem:
     """Return the view of a cluster-created machine from the cluster's records alone, without provider data."""
     provider = state.cloud_providers.get(machine.spec.provider)
     instance = Instance(
@@ -78,10 +80,10 @@ def managed_instance_item(state: State, machine: CloudMachine, troubles: Mapping
         created_at=format_utc(machine.created_at_s),
         tags=machine.spec.tags,
     )
-    return instance_item(state, machine.spec.provider, machine, instance, troubles.get(machine.spec.provider, ""))
+    return make_instance_item(state, machine.spec.provider, machine, instance, troubles.get(machine.spec.provider, ""))
 
 
-def instance_item(
+def make_instance_item(
     state: State, provider: str, machine: CloudMachine | None, instance: Instance, trouble: str = ""
 ) -> CloudInstanceItem:
     """Return the view of a cloud instance. `machine` is its row if the cluster created it, and otherwise None."""

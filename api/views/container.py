@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.views.fields import same_fields
+from api.views.fields import extract_struct_fields
 from api.views.findings import FindingView, list_finding_views
 from api.views.slow_start import describe_port_wait
 from consensus.encoding.timestamp import format_utc
@@ -206,7 +206,7 @@ def list_observed_findings(state: State, task: Task, status: TaskStatus) -> list
     return list_finding_views(status) if status.message and not is_state_unknown(state, task) else []
 
 
-def port_views(ports: list[Port], task: Task | None = None) -> list[PortView]:
+def make_port_views(ports: list[Port], task: Task | None = None) -> list[PortView]:
     port_map = task.status.port_map if task is not None else {}
     return [
         PortView(
@@ -224,25 +224,27 @@ def port_views(ports: list[Port], task: Task | None = None) -> list[PortView]:
     ]
 
 
-def resources_view(resources: Resources) -> ResourcesView:
+def make_resources_view(resources: Resources) -> ResourcesView:
     return ResourcesView(resources.cpu, resources.memory, resources.cpu_limit, resources.memory_limit)
 
 
-def mount_views(spec: AppSpec) -> list[MountView]:
-    return [MountView(**same_fields(MountView, replace(mount, name=short(mount.name)))) for mount in spec.volumes]
+def make_mount_views(spec: AppSpec) -> list[MountView]:
+    return [
+        MountView(**extract_struct_fields(MountView, replace(mount, name=short(mount.name)))) for mount in spec.volumes
+    ]
 
 
-def time_or_none(time_s: float | None) -> str | None:
+def format_optional_time(time_s: float | None) -> str | None:
     return None if time_s is None else format_utc(time_s)
 
 
-def revision_number(state: State, task: Task) -> int | None:
+def find_revision_number(state: State, task: Task) -> int | None:
     app = state.apps.get(task.app)
     entries = () if app is None else app.history
     return next((entry.number for entry in reversed(entries) if entry.revision == task.revision), None)
 
 
-def container_item(state: State, task: Task) -> ContainerItem:
+def make_container_item(state: State, task: Task) -> ContainerItem:
     spec, status = state.resolve_spec(task), task.status
     return ContainerItem(
         id=task.id,
@@ -251,7 +253,7 @@ def container_item(state: State, task: Task) -> ContainerItem:
         namespace=spec.namespace,
         image=spec.image,
         image_digest=known_digest(spec.image, spec.image_digest),
-        revision=revision_number(state, task),
+        revision=find_revision_number(state, task),
         standby=state.is_on_standby(task),
         retired=task.desired_state is DesiredState.REMOVED,
         status=display_status(state, task),
@@ -260,11 +262,11 @@ def container_item(state: State, task: Task) -> ContainerItem:
         node_id=task.node_id,
         engine_id=status.engine_id,
         created_at=format_utc(task.created_at_s),
-        started_at=time_or_none(status.started_at_s),
-        finished_at=time_or_none(status.finished_at_s),
+        started_at=format_optional_time(status.started_at_s),
+        finished_at=format_optional_time(status.finished_at_s),
         ip_address=status.ip_address,
         ip6_address=status.ip6_address,
-        ports=port_views(spec.ports, task),
+        ports=make_port_views(spec.ports, task),
         health=HealthView(display_health(state, task)),
         restart_count=status.restart_count,
         unexpected_restarts=status.unexpected_restarts,
@@ -272,21 +274,21 @@ def container_item(state: State, task: Task) -> ContainerItem:
     )
 
 
-def container_detail(state: State, task: Task, *, last_check_s: float | None) -> ContainerDetail:
-    spec, item = state.resolve_spec(task), container_item(state, task)
+def make_container_detail(state: State, task: Task, *, last_check_s: float | None) -> ContainerDetail:
+    spec, item = state.resolve_spec(task), make_container_item(state, task)
     same = {name: getattr(item, name) for name in ContainerItem.__struct_fields__ if name != "health"}
     return ContainerDetail(
         **same,
-        health=HealthView(item.health.status, time_or_none(last_check_s)),
+        health=HealthView(item.health.status, format_optional_time(last_check_s)),
         environment=spec.env,
         labels=spec.labels,
-        volumes=mount_views(spec),
-        resources=resources_view(spec.resources),
-        containers=_replica_containers(state, task),
+        volumes=make_mount_views(spec),
+        resources=make_resources_view(spec.resources),
+        containers=_list_replica_containers(state, task),
     )
 
 
-def _replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
+def _list_replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
     """Return the containers of a replica in start order."""
     spec = state.resolve_spec(task)
 
@@ -302,8 +304,8 @@ def _replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
             message=status.message,
             findings=list_observed_findings(state, task, status),
             exit_code=status.exit_code,
-            started_at=time_or_none(status.started_at_s),
-            finished_at=time_or_none(status.finished_at_s),
+            started_at=format_optional_time(status.started_at_s),
+            finished_at=format_optional_time(status.finished_at_s),
         )
 
     def parts(sides: list[SideContainer], role: str) -> list[ReplicaContainer]:

@@ -6,15 +6,20 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
 from consensus.model.namespace import format_for_command, short
 from consensus.model.task import TaskState
 from consensus.queries.apps.dependencies import is_stopped
-from consensus.queries.stacks.waits import describe_awaited_by_upgrade
+from consensus.queries.stacks.waits import describe_upgrade_blocker
 from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.queries.volumes.databases import find_present_data, find_stream, find_synchronous_node, list_archives
+from consensus.queries.volumes.databases import (
+    find_current_data_facts,
+    find_synchronous_node,
+    find_wal_stream,
+    list_archives,
+)
 from consensus.queries.volumes.volume_groups import count_copies
 from consensus.store.state import State
 from runtime.databases.services import ArchiveStatus, ServerStatus
@@ -92,9 +97,9 @@ class DatabaseItem(Struct, frozen=True, kw_only=True):
 
 
 def make_database_item(state: State, database: Database, read_server: ReadServer) -> DatabaseItem:
-    spec, data, present = state.apps[database.app].spec, database.data, find_present_data(state, database)
+    spec, data, present = state.apps[database.app].spec, database.data, find_current_data_facts(state, database)
     tasks = (task for task in state.list_app_tasks(database.app) if task.wanted and not task.run)
-    awaited = describe_awaited_by_upgrade(state, database)
+    awaited = describe_upgrade_blocker(state, database)
     host = next((task.node_id for task in tasks if task.status.state is TaskState.RUNNING), None)
     status = None if host is None or is_lost_or_removed(state, host) else read_server(host, database.app)
     protection, message = _evaluate_protection(state, database, status)
@@ -111,10 +116,10 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
         lag_bytes=None if status is None else status.lag_bytes,
         message=message,
         archives=[
-            _make_archive(schedule, None if status is None else status.archives.get(schedule))
+            _make_wal_archive_view(schedule, None if status is None else status.archives.get(schedule))
             for schedule in ([] if data is None else list_archives(state, data))
         ],
-        upgrade=None if database.upgrade is None else _make_upgrade(database.upgrade, awaited),
+        upgrade=None if database.upgrade is None else _make_major_upgrade_view(database.upgrade, awaited),
     )
 
 
@@ -130,7 +135,7 @@ def _evaluate_protection(state: State, database: Database, status: ServerStatus 
     if count_copies(state, data.volume) == 1 and status.commits == "alone":
         command = f"hivemind volume update {format_for_command(data.volume, database.namespace)} --copies 2"
         return "none", f"its volume has no replica on another node; `{command}` adds one"
-    stream = find_stream(state, database)
+    stream = find_wal_stream(state, database)
     if status.commits != "confirmed":
         return status.commits, status.problem
     if stream is not None and stream.id == status.stream and find_synchronous_node(state, database):
@@ -138,7 +143,7 @@ def _evaluate_protection(state: State, database: Database, status: ServerStatus 
     return "alone", "a synchronous standby is starting"
 
 
-def _make_archive(schedule: str, status: ArchiveStatus | None) -> WalArchiveView:
+def _make_wal_archive_view(schedule: str, status: ArchiveStatus | None) -> WalArchiveView:
     if status is None:
         return WalArchiveView(
             schedule=short(schedule), state="unknown", archived_until=None, pending_bytes=None, problem=""
@@ -150,13 +155,13 @@ def _make_archive(schedule: str, status: ArchiveStatus | None) -> WalArchiveView
         schedule=short(schedule),
         state="failing" if status.problem else state,
         lag_s=None if status.lag_s is None else round(status.lag_s, 1),
-        archived_until=time_or_none(status.until_s),
+        archived_until=format_optional_time(status.until_s),
         pending_bytes=status.pending_bytes,
         problem=status.problem,
     )
 
 
-def _make_upgrade(upgrade: MajorUpgrade, awaited: str) -> MajorUpgradeView:
+def _make_major_upgrade_view(upgrade: MajorUpgrade, awaited: str) -> MajorUpgradeView:
     return MajorUpgradeView(
         id=upgrade.id,
         image=upgrade.to.image,
@@ -164,5 +169,5 @@ def _make_upgrade(upgrade: MajorUpgrade, awaited: str) -> MajorUpgradeView:
         message=f"waiting for {awaited}" if awaited else upgrade.message,
         warnings=list(upgrade.warnings),
         started_at=format_utc(upgrade.started_at_s),
-        finished_at=time_or_none(upgrade.ended_at_s),
+        finished_at=format_optional_time(upgrade.ended_at_s),
     )

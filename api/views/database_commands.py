@@ -26,7 +26,7 @@ def choose_local_port(engine: Engine) -> int:
     return _LOCAL_PORT_OFFSET + LOGINS[engine].port
 
 
-def list_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand]:
+def list_example_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand]:
     """Return the commands to show to the user of an added database.
 
     The local clients prompt for the password. Stack and database names never need shell quoting.

@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from api.views.differences import compare_values
 from api.views.slow_start import describe_port_wait
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
@@ -19,9 +19,9 @@ from consensus.model.deployment import Deployment, DeploymentStatus, FailedRepli
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
 from consensus.model.strategy import ABTesting, BlueGreen
-from consensus.model.wait import AwaitsApps, sentence
+from consensus.model.wait import AwaitsApps, format_wait_reason
 from consensus.queries.apps.data_uses import list_data_mounts
-from consensus.queries.apps.dependencies import list_awaited
+from consensus.queries.apps.dependencies import list_unmet_dependencies
 from consensus.queries.apps.progress import (
     Progress,
     describe_failures,
@@ -29,7 +29,7 @@ from consensus.queries.apps.progress import (
     list_new_tasks,
     measure_progress,
 )
-from consensus.queries.apps.stop_order import may_run
+from consensus.queries.apps.stop_order import may_be_running
 from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
 from consensus.queries.stacks.operations import describe_wait, find_rollback_conflict, find_rollout_conflict
 from consensus.store.state import State
@@ -156,7 +156,7 @@ class RevisionItem(Struct, frozen=True, kw_only=True):
     spec: dict[str, Any]
 
 
-def deployment_item(state: State, deployment: Deployment, now_s: float) -> DeploymentItem:
+def make_deployment_item(state: State, deployment: Deployment, now_s: float) -> DeploymentItem:
     return DeploymentItem(
         id=deployment.id,
         app_name=short(deployment.app),
@@ -164,23 +164,23 @@ def deployment_item(state: State, deployment: Deployment, now_s: float) -> Deplo
         image=deployment.image,
         image_digest=known_digest(deployment.image, deployment.image_digest),
         replicas=deployment.replicas,
-        strategy=_strategy(deployment)["type"],
+        strategy=_strategy_to_dict(deployment)["type"],
         status=deployment.status.value,
-        message=_message(state, deployment, now_s),
+        message=_get_status_message(state, deployment, now_s),
         created_at=format_utc(deployment.created_at_s),
-        started_at=time_or_none(deployment.started_at_s),
-        completed_at=time_or_none(deployment.completed_at_s),
+        started_at=format_optional_time(deployment.started_at_s),
+        completed_at=format_optional_time(deployment.completed_at_s),
     )
 
 
-def _message(state: State, deployment: Deployment, now_s: float) -> str:
+def _get_status_message(state: State, deployment: Deployment, now_s: float) -> str:
     """Return a progress message if the deployment is in progress, and otherwise its stored message."""
     if deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message
     return deployment_message(state, state.apps.get(deployment.app), deployment, now_s)
 
 
-def _hook_item(state: State, hook: HookRun) -> HookItem:
+def _make_hook_item(state: State, hook: HookRun) -> HookItem:
     run = state.runs.get(hook.run_id)
     return HookItem(
         name=hook.name,
@@ -188,12 +188,12 @@ def _hook_item(state: State, hook: HookRun) -> HookItem:
         status="forgotten" if run is None else run.status.value,
         message="" if run is None else run.message,
         started_at=None if run is None else format_utc(run.created_at_s),
-        finished_at=None if run is None else time_or_none(run.finished_at_s),
+        finished_at=None if run is None else format_optional_time(run.finished_at_s),
         containers=[] if run is None else [task.id for task in state.list_run_tasks(run)],
     )
 
 
-def deployment_detail(state: State, deployment: Deployment, now_s: float) -> DeploymentDetail:
+def make_deployment_detail(state: State, deployment: Deployment, now_s: float) -> DeploymentDetail:
     change = deployment.change
     return DeploymentDetail(
         id=deployment.id,
@@ -202,15 +202,15 @@ def deployment_detail(state: State, deployment: Deployment, now_s: float) -> Dep
         image=deployment.image,
         image_digest=known_digest(deployment.image, deployment.image_digest),
         replicas=deployment.replicas,
-        strategy=_strategy(deployment),
+        strategy=_strategy_to_dict(deployment),
         environment=(change.spec.env if change.spec is not None else change.environment) or {},
         labels=(change.spec.labels if change.spec is not None else change.labels) or {},
         status=deployment.status.value,
-        message=_message(state, deployment, now_s),
+        message=_get_status_message(state, deployment, now_s),
         created_at=format_utc(deployment.created_at_s),
-        started_at=time_or_none(deployment.started_at_s),
-        completed_at=time_or_none(deployment.completed_at_s),
-        hooks=[_hook_item(state, hook) for hook in deployment.hook_runs],
+        started_at=format_optional_time(deployment.started_at_s),
+        completed_at=format_optional_time(deployment.completed_at_s),
+        hooks=[_make_hook_item(state, hook) for hook in deployment.hook_runs],
         failed_replicas=describe_failed_replicas(deployment.failed_replicas),
         reason=deployment.reason,
     )
@@ -228,12 +228,12 @@ def describe_failed_replicas(replicas: Iterable[FailedReplica]) -> list[FailedRe
     ]
 
 
-def _strategy(deployment: Deployment) -> dict[str, Any]:
+def _strategy_to_dict(deployment: Deployment) -> dict[str, Any]:
     strategy: dict[str, Any] = msgspec.to_builtins(deployment.strategy)
     return strategy
 
 
-def deployment_progress(state: State, deployment: Deployment, now_s: float) -> DeploymentProgress:
+def make_deployment_progress(state: State, deployment: Deployment, now_s: float) -> DeploymentProgress:
     app = state.apps.get(deployment.app)
     pending = deployment.status is DeploymentStatus.PENDING
     replicas = deployment.replicas if app is None or not pending else app.spec.replicas
@@ -244,7 +244,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
         status=deployment.status.value,
         current_step=deployment.step,
         total_steps=count_steps(deployment.strategy, replicas) if pending else deployment.total_steps,
-        current_replicas=_current_replicas(state, deployment),
+        current_replicas=_count_serving_target_replicas(state, deployment),
         target_replicas=deployment.previous_replicas if back else deployment.replicas,
         message=message,
         awaits=awaits,
@@ -253,7 +253,7 @@ def deployment_progress(state: State, deployment: Deployment, now_s: float) -> D
     )
 
 
-def _current_replicas(state: State, deployment: Deployment) -> int:
+def _count_serving_target_replicas(state: State, deployment: Deployment) -> int:
     back = deployment.status in (DeploymentStatus.ROLLING_BACK, DeploymentStatus.ROLLED_BACK)
     revisions = (deployment.old_revision,) if back else deployment.new_revisions
     return sum(state.serves(task) and task.revision in revisions for task in state.list_app_tasks(deployment.app))
@@ -281,18 +281,18 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     strategy = deployment.strategy
     if deployment.step == 0 and (claim := find_rollout_conflict(state, deployment)) is not None:
         return describe_wait(claim), None
-    if deployment.step == 0 or (deployment.promoted and deployment.run_of_hook("post") is not None):
+    if deployment.step == 0 or (deployment.promoted and deployment.find_hook_run_id("post") is not None):
         return deployment.message, None
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"
     if deployment.is_stopping_all:
         return "Stopping the old replicas", None
     if seen.counted < seen.wanted:
-        hindered = describe_scheduling_blocker(state, app, deployment, seen) or _describe_unready(
+        hindered = describe_scheduling_blocker(state, app, deployment, seen) or _explain_unready_replicas(
             state, app, deployment, seen
         )
-        if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
+        if not hindered and (awaited := list_unmet_dependencies(state, app.name, deployment.new_revision)):
             # If old replicas stop first, no new replica exists yet to report that it is waiting for dependencies.
-            hindered = sentence(AwaitsApps(tuple(awaited)), app.name)
+            hindered = format_wait_reason(AwaitsApps(tuple(awaited)), app.name)
         hindered = hindered or _describe_long_stop(state, app)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:
@@ -311,12 +311,12 @@ def _describe_long_stop(state: State, app: App) -> str:
     """Describe a stopping replica that has a long grace period, or return "" if there is none."""
     for task in state.list_app_tasks(app.name):
         spec = state.resolve_spec(task)
-        if not task.wanted and may_run(state, task) and spec.stop_grace_period_s > _LONG_GRACE_PERIOD_S:
+        if not task.wanted and may_be_running(state, task) and spec.stop_grace_period_s > _LONG_GRACE_PERIOD_S:
             return f"the old {task.name} is stopping, which may take {spec.stop_grace_period} (stop_grace_period)"
     return ""
 
 
-def _describe_unready(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
+def _explain_unready_replicas(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
     """Explain why new replicas are not serving yet.
 
     If replicas have not opened their ports, report only the newest such replica.
@@ -328,9 +328,9 @@ def _describe_unready(state: State, app: App, deployment: Deployment, seen: Prog
     return describe_failures(state, app, deployment)
 
 
-def revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
+def make_revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
     spec = state.specs[app.name, entry.revision]
-    body = msgspec.to_builtins(as_written(state, spec))
+    body = msgspec.to_builtins(to_user_facing_spec(state, spec))
     if spec.is_global:
         # A global app runs one replica per node, so its spec must not set a replica count.
         body.pop("replicas", None)
@@ -340,19 +340,19 @@ def revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
         image_digest=known_digest(spec.image, spec.image_digest),
         created_at=format_utc(entry.created_at_s),
         reason=entry.reason,
-        summary=_summarise(state, app, entry),
-        config_versions=_map_versions(spec, "config_files"),
-        secret_versions=_map_versions(spec, "secrets"),
+        summary=_summarise_revision_changes(state, app, entry),
+        config_versions=_map_mounted_versions(spec, "config_files"),
+        secret_versions=_map_mounted_versions(spec, "secrets"),
         current=entry == app.history[-1],
         spec=body,
     )
 
 
-def _map_versions(spec: AppSpec, table: str) -> dict[str, int]:
+def _map_mounted_versions(spec: AppSpec, table: str) -> dict[str, int]:
     return {short(mount.name): mount.used_version for mount in list_data_mounts(spec, table) if mount.used_version}
 
 
-def _summarise(state: State, app: App, entry: Revision) -> str:
+def _summarise_revision_changes(state: State, app: App, entry: Revision) -> str:
     """Summarize the changes that produced a revision.
 
     The image is the only value that is shown, because other values may be secret.
@@ -367,9 +367,9 @@ def _summarise(state: State, app: App, entry: Revision) -> str:
     elif before.image_digest != spec.image_digest:
         names.append(f"image to another build of {spec.image}")
     for table, noun in (("config_files", "config file"), ("secrets", "secret")):
-        old, new = _map_versions(before, table), _map_versions(spec, table)
+        old, new = _map_mounted_versions(before, table), _map_mounted_versions(spec, table)
         names += [f"{noun} {name} to version {new[name]}" for name in new if old.get(name, new[name]) != new[name]]
-    fields = compare_values(as_written(state, before), as_written(state, spec))
+    fields = compare_values(to_user_facing_spec(state, before), to_user_facing_spec(state, spec))
     names += [each.field for each in fields if each.field not in _UNLISTED_FIELDS]
     if len(names) > _MAX_LISTED_CHANGES:
         names[_MAX_LISTED_CHANGES - 1 :] = [f"{len(names) - _MAX_LISTED_CHANGES + 1} more fields"]

@@ -51,24 +51,24 @@ def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
         for key in {**old, **new}:
             yield from compare_values(old.get(key), new.get(key), f"{path}.{key}" if path else str(key))
         return
-    before, after = _map_items(old), _map_items(new)
+    before, after = _index_list_by_name(old), _index_list_by_name(new)
     # If the named items are all equal, the lists differ only in order, and are reported as one change.
     if before is not None and after is not None and before != after:
         for name in {**before, **after}:
             yield from compare_values(before.get(name), after.get(name), f"{path}[{name}]")
     else:
-        yield FieldChange(path, _format(old), _format(new))
+        yield FieldChange(path, _format_value(old), _format_value(new))
 
 
-def _map_items(items: Any) -> dict[str, Struct] | None:
+def _index_list_by_name(items: Any) -> dict[str, Struct] | None:
     """Return a list's items keyed by name, or None if `items` is not a list of uniquely named items."""
     if not isinstance(items, list):
         return None
-    named = {_name_item(item): item for item in items}
+    named = {_get_list_item_name(item): item for item in items}
     return named if len(named) == len(items) and "" not in named else None
 
 
-def _name_item(item: Any) -> str:
+def _get_list_item_name(item: Any) -> str:
     if isinstance(item, HttpRoute):
         return f"{item.domain}{item.path}".removesuffix("/")
     if isinstance(item, Port):
@@ -76,7 +76,7 @@ def _name_item(item: Any) -> str:
     return next((str(name) for field in _NAMING_FIELDS if (name := getattr(item, field, None))), "")
 
 
-def _format(value: Any) -> str | None:
+def _format_value(value: Any) -> str | None:
     return value if value is None or isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
@@ -101,7 +101,9 @@ def compare_files(old: bytes, new: bytes) -> Iterator[FieldChange]:
     if max(len(before), len(after)) <= _MAX_COMPARED_LINES:
         runs = [run[1:] for run in SequenceMatcher(None, before, after).get_opcodes() if run[0] != "equal"]
     for old_from, old_to, new_from, new_to in runs:
-        yield FieldChange(f"line {start + new_from + 1}", _join(before[old_from:old_to]), _join(after[new_from:new_to]))
+        yield FieldChange(
+            f"line {start + new_from + 1}", _join_lines(before[old_from:old_to]), _join_lines(after[new_from:new_to])
+        )
 
 
 def _common_prefix_length(one: Sequence[str], other: Sequence[str]) -> int:
@@ -110,5 +112,5 @@ def _common_prefix_length(one: Sequence[str], other: Sequence[str]) -> int:
     return next((number for number, (left, right) in pairs if left != right), min(len(one), len(other)))
 
 
-def _join(lines: Sequence[str]) -> str | None:
+def _join_lines(lines: Sequence[str]) -> str | None:
     return "\n".join(lines) if lines else None

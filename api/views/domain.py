@@ -9,7 +9,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.certificate import certificate_item
+from api.views.certificate import make_certificate_item
 from api.views.lazy_mapping import LazyMapping
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.log.features import OBSERVED_DOMAINS
@@ -19,7 +19,7 @@ from consensus.model.domain_settings import DomainSettings
 from consensus.model.findings import ABOUT_PORTS
 from consensus.model.http_route import OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.queries.network.certificates import CertificateIndex, make_certificate_index
 from consensus.queries.network.domain_health import describe_domain_problem, list_domain_problems
 from consensus.queries.network.domains import find_domain_problem, get_api_domain
@@ -150,12 +150,12 @@ def list_domain_names(state: State, reach: NamespaceScope, namespace: str | None
     return sorted(domains if own is None else domains | {own})
 
 
-def domain_item(state: State, domain: str, routed: DomainRoutes, now_s: float) -> DomainItem:
-    certificate = _certificate(
+def make_domain_item(state: State, domain: str, routed: DomainRoutes, now_s: float) -> DomainItem:
+    certificate = _find_certificate_view(
         state, make_certificate_index(state, domain, (route for _, route in routed)), domain, routed, now_s
     )
-    nodes = list(_nodes(state, domain, routed))
-    problems = list(_problems(state, domain, certificate, routed))
+    nodes = list(_list_node_statuses(state, domain, routed))
+    problems = list(_list_problem_messages(state, domain, certificate, routed))
     return DomainItem(
         name=domain,
         namespace=routed[0][0].spec.namespace if routed else DEFAULT,
@@ -166,13 +166,13 @@ def domain_item(state: State, domain: str, routed: DomainRoutes, now_s: float) -
         certificate=certificate,
         answering_nodes=sum(each.answers for each in nodes),
         nodes=len(nodes),
-        message=problems[0] if problems else _describe_remark(certificate),
+        message=problems[0] if problems else _describe_certificate_problem(certificate),
         status=_decide_status(nodes, problems),
     )
 
 
-def domain_detail(state: State, domain: str, routed: DomainRoutes, now_s: float) -> DomainDetail:
-    item = domain_item(state, domain, routed, now_s)
+def make_domain_detail(state: State, domain: str, routed: DomainRoutes, now_s: float) -> DomainDetail:
+    item = make_domain_item(state, domain, routed, now_s)
     return DomainDetail(
         **{name: getattr(item, name) for name in DomainItem.__struct_fields__},
         routes=[
@@ -180,12 +180,12 @@ def domain_detail(state: State, domain: str, routed: DomainRoutes, now_s: float)
                 url=make_url(state, route),
                 app=short(app.name),
                 namespace=app.spec.namespace,
-                serving_replicas=None if route.redirect else count_serving(state, app, route),
+                serving_replicas=None if route.redirect else count_serving_replicas(state, app, route),
                 settings=route,
             )
             for app, route in sorted(routed, key=lambda each: each[1].path)
         ],
-        by_node=list(_nodes(state, domain, routed)),
+        by_node=list(_list_node_statuses(state, domain, routed)),
         maintenance=any(app.is_in_maintenance(domain) for app, _ in routed),
         page=next((app.pages[domain].html for app, _ in routed if domain in app.pages), ""),
     )
@@ -193,14 +193,14 @@ def domain_detail(state: State, domain: str, routed: DomainRoutes, now_s: float)
 
 def make_url(state: State, route: HttpRoute) -> str:
     """Return the URL of a route. The port is included only if it is not the scheme's default."""
-    settings = section_of(state.settings, DomainSettings)
+    settings = read_settings_section(state.settings, DomainSettings)
     scheme, port, usual = ("http", settings.http_port, 80) if route.tls == OFF else ("https", settings.https_port, 443)
     return f"{scheme}://{route.domain}{'' if port == usual else f':{port}'}{route.path}"
 
 
-def count_serving(state: State, app: App, route: HttpRoute) -> int:
+def count_serving_replicas(state: State, app: App, route: HttpRoute) -> int:
     """Count the replicas that receive the route's requests, excluding those known not to listen on its port."""
-    port = app.spec.port_of(route) or 0
+    port = app.spec.find_route_port(route) or 0
     tasks = filter(state.takes_traffic, state.list_app_tasks(app.name))
     return sum(not task.status.is_port_closed(port) for task in tasks)
 
@@ -208,7 +208,7 @@ def count_serving(state: State, app: App, route: HttpRoute) -> int:
 def _explain_unserved_routes(state: State, routed: DomainRoutes) -> Iterator[str]:
     """Yield an explanation for each route that has no serving replica."""
     for app, route in routed:
-        if route.redirect is None and not count_serving(state, app, route):
+        if route.redirect is None and not count_serving_replicas(state, app, route):
             tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
             closed = min((task.status.message for task in tasks if task.status.find(*ABOUT_PORTS)), default="")
             yield f"app {short(app.name)!r} has no serving replica" + (f": {closed}" if closed else "")
@@ -229,7 +229,7 @@ def _is_in_maintenance(domain: str, routed: DomainRoutes) -> bool:
     return bool(routed) and all(app.is_in_maintenance(domain) for app, _ in routed)
 
 
-def _nodes(state: State, domain: str, routed: DomainRoutes) -> Iterator[DomainNode]:
+def _list_node_statuses(state: State, domain: str, routed: DomainRoutes) -> Iterator[DomainNode]:
     silence = _MAINTENANCE if _is_in_maintenance(domain, routed) else _explain_total_outage(state, routed)
     row, troubles = state.domain_health.get(domain), _list_persistent_errors(state, domain, routed)
     # Nodes running older versions do not probe domains, so assume that they serve it.
@@ -249,7 +249,7 @@ def _decide_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> Doma
     return "offline" if problems else "unknown"
 
 
-def _certificate(
+def _find_certificate_view(
     state: State, choice: CertificateIndex, domain: str, routed: DomainRoutes, now_s: float
 ) -> DomainCertificate | None:
     """Return the certificate of the domain's first TLS route, which is the one that the proxy uses."""
@@ -259,18 +259,20 @@ def _certificate(
             return None
         key = choice.find_key(app.spec.namespace, domain, route.tls)
     else:
-        key = choice.find_api_key(domain)
+        key = choice.find_api_certificate(domain)
     if key is not None:
-        item = certificate_item(state.certificates[key], now_s)
+        item = make_certificate_item(state.certificates[key], now_s)
         return DomainCertificate(name=item.name, status=item.status, reason=item.reason, expires_at=item.expires_at)
     return DomainCertificate(name=None, status="pending", reason="it is being obtained", expires_at=None)
 
 
-def _describe_remark(certificate: DomainCertificate | None) -> str:
+def _describe_certificate_problem(certificate: DomainCertificate | None) -> str:
     return f"certificate: {certificate.reason}" if certificate is not None and certificate.reason else ""
 
 
-def _problems(state: State, domain: str, certificate: DomainCertificate | None, routed: DomainRoutes) -> Iterator[str]:
+def _list_problem_messages(
+    state: State, domain: str, certificate: DomainCertificate | None, routed: DomainRoutes
+) -> Iterator[str]:
     """Yield the known problems that keep clients from getting a response, most likely cause first."""
     if any(app.is_in_maintenance(domain) for app, _ in routed):
         yield _MAINTENANCE

@@ -12,12 +12,12 @@ from msgspec import Struct
 
 from api.views.domain import make_url
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import live_id
+from consensus.model.copy_record import live_copy_id
 from consensus.model.namespace import short
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volumes.durable_responses import (
+    delays_responses,
     explain_out_of_sync,
-    is_gated,
     list_durable_apps,
     list_replicated_groups,
     requires_mirror,
@@ -48,7 +48,7 @@ class DurabilityView(Struct, frozen=True, kw_only=True):
     unreplicated_volumes: list[str]
 
 
-def make_durability(state: State, namespace: str) -> DurabilityView | None:
+def make_durability_view(state: State, namespace: str) -> DurabilityView | None:
     """Return the namespace's durable responses status, or None if none of its routes uses the option."""
     if not (apps := list_durable_apps(state, namespace)):
         return None
@@ -57,7 +57,7 @@ def make_durability(state: State, namespace: str) -> DurabilityView | None:
     volumes = (state.volumes[key] for key in state.find(lookups.IN_NAMESPACE["volumes"], namespace))
     local = (each.name for each in volumes if each.type == "local" and each.name not in covered)
     others = [name for name in local if state.list_volume_users(name)]
-    problems = [problem for group in groups if (problem := _find_problem(state, group))]
+    problems = [problem for group in groups if (problem := _find_replication_problem(state, group))]
     problems += [
         ("degraded", f"volume {short(name)} has no replica yet") for name in others if count_copies(state, name) > 1
     ]
@@ -73,14 +73,14 @@ def make_durability(state: State, namespace: str) -> DurabilityView | None:
     )
 
 
-def _find_problem(state: State, group: VolumeGroup) -> tuple[DurabilityState, str] | None:
+def _find_replication_problem(state: State, group: VolumeGroup) -> tuple[DurabilityState, str] | None:
     name = group.volumes[0]
     if group.failover is not None or has_lost_writer(state, group):
         return "blocked", f"node {group.writer}, which writes volume {short(name)}, is out of service"
-    reason, gated = explain_out_of_sync(state, group), is_gated(state, group)
+    reason, gated = explain_out_of_sync(state, group), delays_responses(state, group)
     # The volume's writer node drops a failing mirror only when an HTTP response is waiting for that mirror, so check
     # the lag alerts too.
-    alerts = (AlertKind.COPY_LATE.id_of(live_id(name, node_id)) for node_id in group.in_sync_ids)
+    alerts = (AlertKind.COPY_LATE.get_lifecycle_id(live_copy_id(name, node_id)) for node_id in group.in_sync_ids)
     if not reason and gated and all(each in state.alerts for each in alerts):
         reason = f"the replica of volume {short(name)} is lagging"
     if not reason:

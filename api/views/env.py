@@ -21,16 +21,16 @@ def without_env_values(value: T) -> T:
     shown: Any = value
     if isinstance(value, Struct):
         fields = {name: getattr(value, name) for name in value.__struct_fields__}
-        changed = {name: new for name, old in fields.items() if (new := _field(name, old)) is not old}
+        changed = {name: new for name, old in fields.items() if (new := _redact_field(name, old)) is not old}
         shown = replace(value, **changed) if changed else value
     elif isinstance(value, dict):
-        shown = {name: _field(name, item) for name, item in value.items()}
+        shown = {name: _redact_field(name, item) for name, item in value.items()}
     elif isinstance(value, list):
         shown = [without_env_values(item) for item in value]
     return cast("T", shown)
 
 
-def _field(name: str, value: Any) -> Any:
+def _redact_field(name: str, value: Any) -> Any:
     if name in _FIELDS and isinstance(value, dict):
         return dict.fromkeys(value, HIDDEN)
     return without_env_values(value) if isinstance(value, Struct | dict | list) and value else value

@@ -7,7 +7,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.durable_responses import make_durability
+from api.views.durable_responses import make_durability_view
 from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -17,9 +17,9 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.backups.protection import find_best_schedule, list_app_volumes, list_data_volumes
-from consensus.queries.backups.recovery import Recovery, find_recovery
+from consensus.queries.backups.recovery import RecoveryOption, find_recovery
 from consensus.queries.backups.stack_backups import find_last_point, is_excluded
-from consensus.queries.network.addresses import list_candidates
+from consensus.queries.network.addresses import list_candidate_nodes
 from consensus.queries.volumes.databases import find_synchronous_node, list_volume_databases
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -131,7 +131,7 @@ class NodeFailureImpact:
         floating = [
             row.address
             for row in self._state.addresses.values()
-            if any(node.id in self._others for node in list_candidates(self._state, row))
+            if any(node.id in self._others for node in list_candidate_nodes(self._state, row))
         ]
         if not self._others:
             outcome, message, remedy = "waits", "no other node serves the domains", _ADD_NODES
@@ -196,13 +196,13 @@ class NodeFailureImpact:
         copies = self._find_copies(volume)
         return copies is not None and copies.auto_failover and self.keeps_quorum
 
-    def _is_named(self, volume: Volume) -> bool:
+    def _is_named_volume(self, volume: Volume) -> bool:
         """Return whether the volume is a named local volume, as opposed to a replica's anonymous volume."""
-        return volume.type == "local" and not self._state.get_members(lookups.APP_VOLUMES_BY_VOLUME, volume.name)
+        return volume.type == "local" and not self._state.get_indexed_keys(lookups.APP_VOLUMES_BY_VOLUME, volume.name)
 
     def _advise_replication(self, volume: Volume) -> str:
         argument, copies = format_for_command(volume.name, volume.namespace), self._find_copies(volume)
-        if not self._is_named(volume):
+        if not self._is_named_volume(volume):
             return "keep the data in a named volume, which can be replicated and backed up"
         if len(self._others) < 2 or not self.keeps_quorum:
             return _ADD_NODES
@@ -224,7 +224,7 @@ class NodeFailureImpact:
             databases = list_volume_databases(self._state, volume.name)
             if names := [short(each.app) for each in databases if find_synchronous_node(self._state, each)]:
                 message = f"a replica takes over, and database {', '.join(names)} loses no acknowledged commit"
-            elif (durability := make_durability(self._state, volume.namespace)) and durability.state == "active":
+            elif (durability := make_durability_view(self._state, volume.namespace)) and durability.state == "active":
                 message += ", but no write that a durable response has acknowledged"
         elif copies is not None and any(
             each.role == "copy" and each.state in ("ready", "late") for each in copies.copies
@@ -234,7 +234,7 @@ class NodeFailureImpact:
         else:
             outcome = "lost"
             remedy = backups if good is None and len(self._others) < 2 else self._advise_replication(volume)
-            message = _describe_loss(recovery)
+            message = _describe_data_loss(recovery)
         return Fate(
             node_id=self._node_id,
             kind="volume",
@@ -268,7 +268,7 @@ class NodeFailureImpact:
         return "" if is_proved else f"verify its backup: `hivemind volume backup-schedule verify {argument}`"
 
 
-def _describe_loss(recovery: Recovery | None) -> str:
+def _describe_data_loss(recovery: RecoveryOption | None) -> str:
     if recovery is None:
         return "all its data is lost"
     message = "everything written since its last backup is lost"

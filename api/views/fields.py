@@ -7,7 +7,7 @@ from typing import Any
 from msgspec import Struct
 
 
-def same_fields(kind: type[Struct], value: object) -> dict[str, Any]:
+def extract_struct_fields(kind: type[Struct], value: object) -> dict[str, Any]:
     """Return the fields of the Struct type `kind`, with their values taken from `value`.
 
     `value` must have all of these fields.

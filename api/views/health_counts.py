@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 from api.views.container import is_state_unknown
-from consensus.apply.node import health_word
+from consensus.apply.node import get_health_label
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.app import App
 from consensus.model.node import Node
@@ -25,7 +25,7 @@ replicas.
 """
 
 
-class _Contribution(NamedTuple):
+class _CounterContribution(NamedTuple):
     """The contribution of one task or service to the counters of its namespace.
 
     Attributes:
@@ -53,8 +53,8 @@ class HealthCounts:
         self._services: Map[str, Service] = EMPTY
         self._healthy_nodes: set[str] = set()
         self._draining_nodes: set[str] = set()
-        self._of_tasks: dict[str, _Contribution] = {}
-        self._of_services: dict[str, _Contribution] = {}
+        self._of_tasks: dict[str, _CounterContribution] = {}
+        self._of_services: dict[str, _CounterContribution] = {}
         self._working: Counter[str] = Counter()
         self._failing: Counter[str] = Counter()
         self._total: Counter[Count] = Counter()
@@ -68,12 +68,12 @@ class HealthCounts:
             counts = self._total.copy()
         else:
             counts = sum((self._by_namespace.get(name, Counter()) for name in reach.namespaces), Counter())
-        for task in self._list_waiting_successors(state):
+        for task in self._list_waiting_replacements(state):
             if reach.holds((counted := self._of_tasks[task.id]).namespace):
                 counts.subtract(counted.counts)
         return len(self._healthy_nodes), counts
 
-    def _list_waiting_successors(self, state: State) -> Iterable[Task]:
+    def _list_waiting_replacements(self, state: State) -> Iterable[Task]:
         on_draining = (task for node_id in self._draining_nodes for task in state.list_node_tasks(node_id))
         for app in {task.app for task in on_draining}:
             wanted = [task for task in state.list_app_tasks(app) if task.wanted and not task.is_ended_attempt]
@@ -84,7 +84,9 @@ class HealthCounts:
         task_ids = set(state.tasks.diff(self._tasks))
         for node_id in state.nodes.diff(self._nodes):
             node, before = state.nodes.get(node_id), self._nodes.get(node_id)
-            _set_membership(self._healthy_nodes, node_id, is_member=node is not None and health_word(node) == "healthy")
+            _set_membership(
+                self._healthy_nodes, node_id, is_member=node is not None and get_health_label(node) == "healthy"
+            )
             _set_membership(self._draining_nodes, node_id, is_member=node is not None and node.draining)
             if node is None or before is None or (node.status, node.conditions) != (before.status, before.conditions):
                 task_ids.update(task.id for task in state.list_node_tasks(node_id))
@@ -100,18 +102,18 @@ class HealthCounts:
         self._stale_apps = set()
         self._nodes, self._tasks, self._apps, self._services = state.nodes, state.tasks, state.apps, state.services
 
-    def _count_service(self, state: State, name: str) -> _Contribution | None:
+    def _count_service(self, state: State, name: str) -> _CounterContribution | None:
         service = state.services.get(name)
         if service is None:
             return None
         apps = list(state.apps_by_service.get(name, ()))
         expected = [app for app in apps if state.apps[app].spec.replicas]
         if not expected or any(app in self._working for app in expected):
-            return _Contribution(service.namespace, ("services", "answered"))
+            return _CounterContribution(service.namespace, ("services", "answered"))
         is_failing = any(app in self._failing for app in apps)
-        return _Contribution(service.namespace, ("services", "silent") if is_failing else ("services",))
+        return _CounterContribution(service.namespace, ("services", "silent") if is_failing else ("services",))
 
-    def _replace(self, known: dict[str, _Contribution], key: str, new: _Contribution | None) -> None:
+    def _replace(self, known: dict[str, _CounterContribution], key: str, new: _CounterContribution | None) -> None:
         if new == known.get(key):
             return
         if key in known:
@@ -120,7 +122,7 @@ class HealthCounts:
             known[key] = new
             self._add(new, 1)
 
-    def _add(self, counted: _Contribution, sign: int) -> None:
+    def _add(self, counted: _CounterContribution, sign: int) -> None:
         own = self._by_namespace[counted.namespace]
         for name in counted.counts:
             self._total[name] += sign
@@ -142,18 +144,18 @@ def _set_membership(members: set[str], key: str, *, is_member: bool) -> None:
         members.discard(key)
 
 
-def _count_task(state: State, task: Task | None) -> _Contribution | None:
+def _count_task(state: State, task: Task | None) -> _CounterContribution | None:
     if task is None or not task.wanted:
         return None
     namespace, is_failing = state.specs[task.app, task.revision].namespace, _is_unhealthy(task)
     if task.is_ended_attempt:
-        return _Contribution(namespace, (), task.app, failing=is_failing)
+        return _CounterContribution(namespace, (), task.app, failing=is_failing)
     if is_failing or is_state_unknown(state, task):
-        return _Contribution(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)
+        return _CounterContribution(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)
     if not task.serving:
-        return _Contribution(namespace, ("containers",), task.app)
+        return _CounterContribution(namespace, ("containers",), task.app)
     counts: tuple[Count, ...] = ("containers", "unchecked") if task.health is Health.NONE else ("containers", "healthy")
-    return _Contribution(namespace, counts, task.app, working=True)
+    return _CounterContribution(namespace, counts, task.app, working=True)
 
 
 def _is_unhealthy(task: Task) -> bool:
@@ -168,4 +170,6 @@ def _is_unhealthy(task: Task) -> bool:
 def _has_ended_badly(task: Task) -> bool:
     """Return whether a container has terminated, other than by a final completion or a clean exit."""
     state = task.status.state
-    return state.terminal and not (state is TaskState.COMPLETED and (task.status.final or task.status.is_recycling))
+    return state.terminal and not (
+        state is TaskState.COMPLETED and (task.status.final or task.status.is_restarting_cleanly)
+    )

@@ -6,7 +6,14 @@ from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.model.image_scan import ImageScan, Severity, Vulnerability, describe_gaps, scan_key, severity_counts
+from consensus.model.image_scan import (
+    ImageScan,
+    Severity,
+    Vulnerability,
+    describe_coverage_gaps,
+    scan_key,
+    severity_counts,
+)
 from consensus.queries.apps.image_policy import describe_violation, evaluate_images, list_images
 from consensus.store.state import State
 
@@ -57,7 +64,7 @@ def severities(scan: ImageScan) -> SeveritiesView:
     return SeveritiesView(**{severity.name.lower(): found[severity] for severity in Severity})
 
 
-def vulnerability_item(one: Vulnerability) -> VulnerabilityItem:
+def make_vulnerability_item(one: Vulnerability) -> VulnerabilityItem:
     return VulnerabilityItem(
         id=one.id,
         name=one.title,
@@ -78,7 +85,7 @@ def objections(state: State, image: str, scan: ImageScan, namespace: str, now_s:
     ]
 
 
-def scans_of_app(state: State, app: App, now_s: float) -> list[ImageScanView]:
+def list_app_scans(state: State, app: App, now_s: float) -> list[ImageScanView]:
     """Return the available scans of the images that the app's containers and hooks use."""
     if not state.image_scans:
         return []
@@ -95,7 +102,7 @@ def scans_of_app(state: State, app: App, now_s: float) -> list[ImageScanView]:
                     severities=severities(scan),
                     compliant=not against,
                     objections=against,
-                    warnings=describe_gaps(scan),
+                    warnings=describe_coverage_gaps(scan),
                 )
             )
     return found

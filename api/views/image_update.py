@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.owner import name_owner
+from api.views.owner import find_owner_name
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.queries.apps.image_updates import list_new_images
@@ -50,5 +50,5 @@ def describe_image_check(state: State, app: App) -> ImageCheckView | None:
             for new in list_new_images(state, app)
         ],
         problem=check.problem or None,
-        owner=name_owner(state, "image-updates", app.name),
+        owner=find_owner_name(state, "image-updates", app.name),
     )

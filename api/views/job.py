@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.container import describe_task_state, display_status, time_or_none
-from api.views.fields import same_fields
-from api.views.owner import name_owner
-from consensus.apply.naming import as_written
+from api.views.container import describe_task_state, display_status, format_optional_time
+from api.views.fields import extract_struct_fields
+from api.views.owner import find_owner_name
+from consensus.apply.naming import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
 from consensus.model.image import known_digest
 from consensus.model.job import Job, JobSpec
@@ -15,7 +15,7 @@ from consensus.model.namespace import short
 from consensus.model.run import Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task
-from consensus.queries.apps.job_dependencies import explain_hold
+from consensus.queries.apps.job_dependencies import explain_run_blocker
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -120,7 +120,7 @@ def _next_run_s(job: Job) -> float | None:
     return None if due_s == float("inf") else due_s
 
 
-def job_item(state: State, job: Job) -> JobItem:
+def make_job_item(state: State, job: Job) -> JobItem:
     spec, runs = job.spec, state.list_runs(job.name)
     last = runs[-1] if runs else None
     return JobItem(
@@ -136,21 +136,21 @@ def job_item(state: State, job: Job) -> JobItem:
         last_run_id=None if last is None else last.id,
         last_run_status=None if last is None else last.status.value,
         last_run_at=None if last is None else format_utc(last.created_at_s),
-        next_run_at=time_or_none(_next_run_s(job)),
+        next_run_at=format_optional_time(_next_run_s(job)),
         skipped=job.skipped,
         created_at=format_utc(job.created_at_s),
         updated_at=format_utc(job.updated_at_s),
-        owner=name_owner(state, "job", job.name),
-        message=explain_hold(state, job),
+        owner=find_owner_name(state, "job", job.name),
+        message=explain_run_blocker(state, job),
     )
 
 
-def job_detail(state: State, job: Job) -> JobDetail:
-    item = job_item(state, job)
-    return JobDetail(**same_fields(JobItem, item), spec=as_written(state, job.spec))
+def make_job_detail(state: State, job: Job) -> JobDetail:
+    item = make_job_item(state, job)
+    return JobDetail(**extract_struct_fields(JobItem, item), spec=to_user_facing_spec(state, job.spec))
 
 
-def run_item(state: State, run: Run) -> RunItem:
+def make_run_item(state: State, run: Run) -> RunItem:
     waits = not run.status.finished and run.retry_at_s > 0
     active = sum(not task.is_ended_attempt for task in state.list_run_tasks(run))
     return RunItem(
@@ -160,10 +160,10 @@ def run_item(state: State, run: Run) -> RunItem:
         reason=run.reason,
         status=run.status.value,
         message=run.message,
-        scheduled_at=time_or_none(run.scheduled_at_s),
+        scheduled_at=format_optional_time(run.scheduled_at_s),
         started_at=format_utc(run.created_at_s),
-        finished_at=time_or_none(run.finished_at_s),
-        retry_at=time_or_none(run.retry_at_s) if waits and not active else None,
+        finished_at=format_optional_time(run.finished_at_s),
+        retry_at=format_optional_time(run.retry_at_s) if waits and not active else None,
         completions=run.policy.completions,
         succeeded=len(run.completed),
         active=active,
@@ -171,15 +171,15 @@ def run_item(state: State, run: Run) -> RunItem:
     )
 
 
-def run_detail(state: State, run: Run) -> RunDetail:
-    item = run_item(state, run)
+def make_run_detail(state: State, run: Run) -> RunDetail:
+    item = make_run_item(state, run)
     return RunDetail(
-        **same_fields(RunItem, item),
-        containers=[_container(state, task) for task in state.list_run_tasks(run)],
+        **extract_struct_fields(RunItem, item),
+        containers=[_make_run_container(state, task) for task in state.list_run_tasks(run)],
     )
 
 
-def _container(state: State, task: Task) -> RunContainer:
+def _make_run_container(state: State, task: Task) -> RunContainer:
     return RunContainer(
         id=task.id,
         index=task.slot - 1,
@@ -187,6 +187,6 @@ def _container(state: State, task: Task) -> RunContainer:
         status=display_status(state, task),
         message=describe_task_state(state, task),
         exit_code=task.status.exit_code,
-        started_at=time_or_none(task.status.started_at_s),
-        finished_at=time_or_none(task.status.finished_at_s),
+        started_at=format_optional_time(task.status.started_at_s),
+        finished_at=format_optional_time(task.status.finished_at_s),
     )

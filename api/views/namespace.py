@@ -29,7 +29,7 @@ class NamespaceItem(Struct, frozen=True):
     config_files: int
 
 
-def rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
+def count_rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
     """Return the number of rows per namespace and table.
 
     The `default` namespace always exists. Any other exists only while it contains a row. Backup schedules are not
@@ -38,19 +38,19 @@ def rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
     tables = {table: lookups.IN_NAMESPACE[table] for table in NAMED_TABLES - {"backup_schedules"}}
 
     def count(namespace: str) -> dict[str, int] | None:
-        counts = {table: len(state.get_members(lookup, namespace)) for table, lookup in tables.items()}
+        counts = {table: len(state.get_indexed_keys(lookup, namespace)) for table, lookup in tables.items()}
         return counts if namespace == DEFAULT or any(counts.values()) else None
 
     return LazyMapping(count, lambda: {DEFAULT}.union(*map(state.list_terms, tables.values())))
 
 
-def namespace_items(state: State, readable: Mapping[str, NamespaceScope]) -> Mapping[str, NamespaceItem]:
+def map_readable_namespaces(state: State, readable: Mapping[str, NamespaceScope]) -> Mapping[str, NamespaceItem]:
     """Return the namespaces in which the client may read at least one resource type, keyed by name.
 
     `readable` maps each table in NAMED_TABLES to the namespaces in which the client may read its rows.
     """
 
-    counts = rows_by_namespace(state)
+    counts = count_rows_by_namespace(state)
 
     def find(namespace: str) -> NamespaceItem | None:
         if namespace not in counts or not any(reach.holds(namespace) for reach in readable.values()):

@@ -33,14 +33,18 @@ class NetworkPolicyItem(Struct, frozen=True, kw_only=True):
     not_enforced_on: list[str]
 
 
-def _enforces(state: State, node_id: str) -> bool:
+def _node_enforces_policies(state: State, node_id: str) -> bool:
     return state.filters_packets(node_id) and state.nodes[node_id].condition(ConditionKind.NO_ISOLATION) is None
 
 
-def network_policy_item(state: State, policy: NetworkPolicy) -> NetworkPolicyItem:
+def make_network_policy_item(state: State, policy: NetworkPolicy) -> NetworkPolicyItem:
     selector = policy.everywhere.selector
     selected = [task for task in state.list_selected_tasks(selector) if task.wanted]
-    nodes = {task.node_id for task in selected if task.node_id is not None and not _enforces(state, task.node_id)}
+    nodes = {
+        task.node_id
+        for task in selected
+        if task.node_id is not None and not _node_enforces_policies(state, task.node_id)
+    }
     return NetworkPolicyItem(
         name=policy.name,
         namespace=policy.namespace,

@@ -8,18 +8,18 @@ from msgspec import Struct
 
 from api.deps import ClusterView, MemberView
 from api.views.container import display_status
-from api.views.fields import same_fields
+from api.views.fields import extract_struct_fields
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.encoding.timestamp import format_utc
-from consensus.model.devices import list_units
+from consensus.model.devices import list_individual_devices
 from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
 from consensus.model.operation import Step
 from consensus.queries.apps.devices import map_device_holders
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.stacks.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_moves import list_mirrored
+from consensus.queries.volumes.volume_moves import list_mirror_blockers
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 
@@ -38,7 +38,7 @@ class NodeResources(Struct, frozen=True, kw_only=True):
     disk_available: int
 
 
-class _Node(Struct, frozen=True, kw_only=True):
+class _CommonNodeFields(Struct, frozen=True, kw_only=True):
     """The node fields that the list view and the detail view share.
 
     Attributes:
@@ -64,7 +64,7 @@ class _Node(Struct, frozen=True, kw_only=True):
     resources: NodeResources
 
 
-class NodeItem(_Node, frozen=True, kw_only=True):
+class NodeItem(_CommonNodeFields, frozen=True, kw_only=True):
     """A node.
 
     Attributes:
@@ -166,7 +166,7 @@ class NodeStoragePool(Struct, frozen=True):
     message: str
 
 
-class NodeDetail(_Node, frozen=True, kw_only=True):
+class NodeDetail(_CommonNodeFields, frozen=True, kw_only=True):
     """A node with its containers, taints and network.
 
     Attributes:
@@ -228,7 +228,7 @@ class DrainView(Struct, frozen=True):
     copies: list[str] = []
 
 
-def drain_view(state: State, node: Node, reach: NamespaceScope) -> DrainView | None:
+def make_drain_view(state: State, node: Node, reach: NamespaceScope) -> DrainView | None:
     progress = measure_drain_progress(state, node)
     if progress is None:
         return None
@@ -248,7 +248,9 @@ def drain_view(state: State, node: Node, reach: NamespaceScope) -> DrainView | N
         )
     ]
     copies = [
-        hold.message for hold in list_mirrored(state, node.id) if reach.holds(state.volumes[hold.volume].namespace)
+        hold.message
+        for hold in list_mirror_blockers(state, node.id)
+        if reach.holds(state.volumes[hold.volume].namespace)
     ]
     copies += [
         f"`hivemind leave` is {describe_wait(claim)}"
@@ -300,7 +302,7 @@ copies the table.
 """
 
 
-def node_item(state: State, cluster: ClusterView, members: Members, node: Node) -> NodeItem:
+def make_node_item(state: State, cluster: ClusterView, members: Members, node: Node) -> NodeItem:
     facts = node.facts
     return NodeItem(
         id=node.id,
@@ -318,41 +320,41 @@ def node_item(state: State, cluster: ClusterView, members: Members, node: Node) 
         draining=node.draining,
         joined_at=format_utc(node.joined_at_s),
         labels=node.all_labels,
-        cloud_instance=_cloud_instance(state, node),
+        cloud_instance=_find_cloud_instance_name(state, node),
         resources=_resources(node, members.get(node.id)),
         containers=len(state.task_ids_by_node.get(node.id, ())),
     )
 
 
-def _cloud_instance(state: State, node: Node) -> str | None:
+def _find_cloud_instance_name(state: State, node: Node) -> str | None:
     machines = state.cloud_machines.values()
     return next((machine.name for machine in machines if machine.node_id == node.id), None)
 
 
-def node_detail(state: State, cluster: ClusterView, node: Node, *, reach: NamespaceScope) -> NodeDetail:
+def make_node_detail(state: State, cluster: ClusterView, node: Node, *, reach: NamespaceScope) -> NodeDetail:
     """Return the detail view of a node.
 
     A node runs containers of all namespaces, so `containers` is filtered to the namespaces in `reach`.
     """
     members = cluster.members()
-    item, member = node_item(state, cluster, members, node), members.get(node.id)
+    item, member = make_node_item(state, cluster, members, node), members.get(node.id)
     tasks = sorted(state.list_node_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
     pool = state.storage_pools.get(node.id)
     return NodeDetail(
-        **same_fields(_Node, item),
+        **extract_struct_fields(_CommonNodeFields, item),
         containers=[
             NodeContainer(task.id, task.name, display_status(state, task))
             for task in tasks
             if reach.holds(state.resolve_spec(task).namespace)
         ],
         taints=[TaintView(taint.key, taint.value, taint.effect) for taint in node.taints],
-        network=node_network(node, member),
+        network=make_node_network_view(node, member),
         taken_ports=[HostPortView(port.port, port.protocol) for port in node.taken_ports],
         devices=_list_devices(state, node, reach),
         missing_paths=_missing_paths(state, node, reach),
         conditions=[ConditionView(each.kind.value, each.message, format_utc(each.since_s)) for each in node.conditions],
         storage_pool=None if pool is None else NodeStoragePool(not pool.problem, pool.kind, pool.problem),
-        drain=drain_view(state, node, reach),
+        drain=make_drain_view(state, node, reach),
         rtt_ms=None if member is None or member.rtt_s is None else round(member.rtt_s * 1000, 3),
     )
 
@@ -362,7 +364,7 @@ def _list_devices(state: State, node: Node, reach: NamespaceScope) -> list[NodeD
     shown = {
         unit: each for unit, each in holders.items() if reach.holds(state.resolve_spec(state.tasks[each]).namespace)
     }
-    return [NodeDevice(unit, unit in holders, shown.get(unit)) for unit in list_units(node.devices)]
+    return [NodeDevice(unit, unit in holders, shown.get(unit)) for unit in list_individual_devices(node.devices)]
 
 
 def _missing_paths(state: State, node: Node, reach: NamespaceScope) -> list[str]:
@@ -370,18 +372,18 @@ def _missing_paths(state: State, node: Node, reach: NamespaceScope) -> list[str]
     if not missing:
         return []
     specs = [spec for spec in state.specs.values() if reach.holds(spec.namespace)]
-    mounted = frozenset().union(*(spec.host_paths | state.list_volume_paths(spec) for spec in specs))
+    mounted = frozenset().union(*(spec.host_paths | state.list_per_node_volume_paths(spec) for spec in specs))
     return [path for path in missing if path in mounted]
 
 
-def node_network(node: Node, member: MemberView | None) -> NodeNetwork:
-    status, message = _overlay_status(node, member)
+def make_node_network_view(node: Node, member: MemberView | None) -> NodeNetwork:
+    status, message = _compute_overlay_status(node, member)
     reported = () if node.overlay is None else node.overlay.capabilities
     capabilities = [CapabilityView(each.name, each.available, each.detail) for each in reported]
     return NodeNetwork(node.subnet, node.subnet6, status.value, message, capabilities)
 
 
-def _overlay_status(node: Node, member: MemberView | None) -> tuple[OverlayStatus, str]:
+def _compute_overlay_status(node: Node, member: MemberView | None) -> tuple[OverlayStatus, str]:
     """Return the node's overlay status and the reason for it.
 
     A node that the other members cannot reach is degraded, regardless of what it last reported.

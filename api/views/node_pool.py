@@ -51,7 +51,7 @@ class NodePoolItem(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def node_pool_item(state: State, pool: NodePool) -> NodePoolItem:
+def make_node_pool_item(state: State, pool: NodePool) -> NodePoolItem:
     machines = [machine for machine in state.cloud_machines.values() if machine.pool == pool.name]
     nodes = [state.nodes.get(machine.node_id) for machine in machines if machine.counts]
     report = state.pool_reports.get(pool.name) or NodePoolReport(name=pool.name)

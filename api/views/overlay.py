@@ -6,8 +6,8 @@ import ipaddress
 
 from msgspec import Struct
 
-from api.views.fields import same_fields
-from api.views.node import CapabilityView, Members, node_network
+from api.views.fields import extract_struct_fields
+from api.views.node import CapabilityView, Members, make_node_network_view
 from consensus.model.network import SUBNET_BITS, Network
 from consensus.store.state import State
 
@@ -45,14 +45,16 @@ class OverlayView(Struct, frozen=True, kw_only=True):
     nodes: list[OverlayNode]
 
 
-def overlay_view(state: State, members: Members) -> OverlayView:
+def make_overlay_view(state: State, members: Members) -> OverlayView:
     network = Network() if state.cluster is None else state.cluster.network
     ranges = network.ranges
     nodes = []
     for node_id in sorted(state.nodes):
         node = state.nodes[node_id]
-        part = node_network(node, members.get(node_id))
-        nodes.append(OverlayNode(node_id=node_id, mode=node.facts.overlay.value, **same_fields(type(part), part)))
+        part = make_node_network_view(node, members.get(node_id))
+        nodes.append(
+            OverlayNode(node_id=node_id, mode=node.facts.overlay.value, **extract_struct_fields(type(part), part))
+        )
     return OverlayView(
         ranges=[*ranges, *network.ranges6],
         service_range=network.service_range,

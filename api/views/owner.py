@@ -44,20 +44,23 @@ class OwnedItem(Struct, frozen=True, kw_only=True):
     responsible: list[str] = []
 
 
-def name_owner(state: State, kind: DelegateKind, key: str) -> str | None:
+def find_owner_name(state: State, kind: DelegateKind, key: str) -> str | None:
     """Return the name of the user who owns an automation, or None if it has no owner."""
     owner = owners.find_owner(state, kind, key)
     return None if owner is None else owner.user_id
 
 
-def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
+def describe_automation(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
     ownership = owners.find_ownership(state, delegate)
     has_power = is_powerful = owners.is_privileged(delegate, ownership)
     if delegate.kind == "pipeline":
         has_power = is_powerful or owners.may_use_node_privileges(state, state.pipelines[delegate.key], now_s)
     grantor = ownership.node_power.by if has_power and ownership and ownership.node_power else None
-    choosers = {} if ownership is None else owners.map_choosers(state, ownership)
-    owner, granted_by = name_owner(state, delegate.kind, delegate.key), None if grantor is None else grantor.user_id
+    choosers = {} if ownership is None else owners.map_destination_authors(state, ownership)
+    owner, granted_by = (
+        find_owner_name(state, delegate.kind, delegate.key),
+        None if grantor is None else grantor.user_id,
+    )
     return OwnedItem(
         kind=delegate.kind,
         name=short(delegate.key),
@@ -65,7 +68,7 @@ def describe_owned(state: State, delegate: Delegate, now_s: float) -> OwnedItem:
         owner=owner,
         node_power=has_power,
         granted_by=granted_by,
-        stopped=owners.explain_stop(state, delegate.kind, delegate.key, now_s) or None,
+        stopped=owners.explain_stopped_delegate(state, delegate.kind, delegate.key, now_s) or None,
         stops_with_owner=delegate.is_exposed or is_powerful,
         chosen_by={field: user_id or None for field, user_id in choosers.items()},
         responsible=sorted({each for each in (owner, granted_by, *choosers.values()) if each}),

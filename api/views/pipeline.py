@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.views.fields import same_fields
+from api.views.fields import extract_struct_fields
 from api.views.lazy_mapping import LazyMapping
-from api.views.owner import name_owner
+from api.views.owner import find_owner_name
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
@@ -81,12 +81,12 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
     host_key_fingerprints: list[str] = []
 
 
-def last_runs(state: State) -> Mapping[str, PipelineRun]:
+def map_latest_runs(state: State) -> Mapping[str, PipelineRun]:
     """Return the newest run of each pipeline, keyed by pipeline name."""
     return LazyMapping(lambda name: next(reversed(runs_of(state, name)), None), lambda: state.pipelines)
 
 
-def pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineItem:
+def make_pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineItem:
     return PipelineItem(
         id=short(row.name),
         name=short(row.name),
@@ -98,14 +98,14 @@ def pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> Pipe
         last_run_status=None if last is None else last.status.value,
         last_run_message=None if last is None else last.message,
         last_run_at=None if last is None else format_utc(last.created_at_s),
-        owner=name_owner(state, "pipeline", row.name),
+        owner=find_owner_name(state, "pipeline", row.name),
     )
 
 
-def pipeline_detail(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
+def make_pipeline_detail(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
     spec = row.spec
     return PipelineDetail(
-        **same_fields(PipelineItem, pipeline_item(state, row, last)),
+        **extract_struct_fields(PipelineItem, make_pipeline_item(state, row, last)),
         build_config=spec.build_config,
         deployment_config=spec.deployment_config,
         test_config=spec.test_config,

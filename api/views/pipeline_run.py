@@ -80,7 +80,7 @@ def describe_run_status(state: State, run: PipelineRun) -> str:
     return "waits for an available node"
 
 
-def _steps(run: PipelineRun) -> list[RunStepItem]:
+def _make_step_items(run: PipelineRun) -> list[RunStepItem]:
     ends = [*(step.begun_at_s for step in run.steps[1:]), run.ended_at_s]
     return [
         RunStepItem(
@@ -90,7 +90,7 @@ def _steps(run: PipelineRun) -> list[RunStepItem]:
     ]
 
 
-def pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
+def make_pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
     commit = Commit() if run.commit is None else run.commit
     deployed = Deployed(image="") if run.deployed is None else run.deployed
     return PipelineRunItem(
@@ -106,7 +106,7 @@ def pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
         status=run.status.value,
         step=run.step,
         message=describe_run_status(state, run),
-        steps=_steps(run),
+        steps=_make_step_items(run),
         start_time=format_utc(run.created_at_s),
         end_time=None if run.ended_at_s is None else format_utc(run.ended_at_s),
         duration_seconds=None if run.ended_at_s is None else round(run.ended_at_s - run.created_at_s),

@@ -8,7 +8,7 @@ from consensus.model.namespace import short
 from consensus.queries.apps.awaited_ports import find_awaited_ports
 from consensus.queries.apps.expected_ports import collect_declared_ports
 from consensus.store.state import State
-from runtime.health.port_verdict import describe_closed
+from runtime.health.port_verdict import describe_closed_ports
 
 _STARTUP_GRACE_S = 10.0
 """The startup grace period before warning.
@@ -34,7 +34,7 @@ def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
     task = min(tasks, key=lambda each: each.status.started_at_s or now_s)
     if now_s - (task.status.started_at_s or now_s) < _STARTUP_GRACE_S or find_awaited_ports(state, task) is not None:
         return []
-    closed = describe_closed(task.name, [port], is_late=True)
+    closed = describe_closed_ports(task.name, [port], is_late=True)
     if others := task.status.ports:
         return [
             f"{closed}; it listens on {', '.join(map(str, others))}: let the program listen on $PORT at 0.0.0.0, or run"

@@ -14,7 +14,7 @@ from consensus.queries.stacks.operations import describe_wait, find_move_conflic
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.durable_responses import explain_missing_writes
 from consensus.queries.volumes.volume_groups import (
-    explain_kept_apps,
+    explain_apps_awaiting_node,
     find_group,
     find_zone,
     has_lost_writer,
@@ -151,7 +151,7 @@ class ReplicationView(Struct, frozen=True, kw_only=True):
     last_failover: LastFailoverView | None = None
 
 
-def make_replication(
+def make_replication_view(
     state: State, volume: Volume, users: Mapping[str, list[str]], read_rounds: ReadRounds, *, with_zones: bool
 ) -> ReplicationView | None:
     """Return the replication status of a volume.
@@ -165,10 +165,10 @@ def make_replication(
     policy = merge_policies(state, [volume.name] if group is None else group.volumes)
     if group is None:
         return None if policy.copies == 1 else _make_unreplicated_view(volume, policy)
-    copies = list_copies(state, group, read_rounds, with_zones=with_zones)
+    copies = list_volume_copy_views(state, group, read_rounds, with_zones=with_zones)
     tasks = (state.tasks[task_id] for name in group.volumes for task_id in users.get(name, ()))
-    obstacle = _explain_manual_failover(group, policy, copies) or explain_kept_apps(state, tasks)
-    obstacle = obstacle or _explain_unconfirmed(state, group, copies)
+    obstacle = _explain_manual_failover(group, policy, copies) or explain_apps_awaiting_node(state, tasks)
+    obstacle = obstacle or _explain_unreplicated_writes(state, group, copies)
     return ReplicationView(
         wanted=policy.copies,
         ready=sum(copy.state in ("writing", "ready") for copy in copies),
@@ -184,7 +184,7 @@ def make_replication(
         fenced=group.fence == "armed",
         auto_failover=not obstacle,
         manual_because=obstacle,
-        move=_make_move(state, group),
+        move=_make_move_view(state, group),
         failed_move=_make_failed_move(group.setback),
         pending_failover=_make_pending_failover(state, group),
         last_failover=_make_last_failover(group),
@@ -209,7 +209,9 @@ def _make_unreplicated_view(volume: Volume, policy: VolumePolicy) -> Replication
     )
 
 
-def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, with_zones: bool) -> list[VolumeCopyView]:
+def list_volume_copy_views(
+    state: State, group: VolumeGroup, read_rounds: ReadRounds, *, with_zones: bool
+) -> list[VolumeCopyView]:
     """Return the views of a volume group's writer and mirrors, with the writer first."""
 
     def show_zone(node_id: str) -> str | None:
@@ -227,7 +229,7 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
         elif node_id not in answers:
             word = "unknown"
         else:
-            status = _find_common_round(group, answers[node_id])
+            status = _find_group_mirror_status(group, answers[node_id])
             if status is None or status.epoch != group.epoch:
                 word = "syncing"
             elif is_damaged(state, group.keys, node_id):
@@ -248,7 +250,7 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
     return copies
 
 
-def _find_common_round(group: VolumeGroup, statuses: Mapping[str, MirrorStatus]) -> MirrorStatus | None:
+def _find_group_mirror_status(group: VolumeGroup, statuses: Mapping[str, MirrorStatus]) -> MirrorStatus | None:
     """Return a mirror's status for the whole group, which is the oldest status among the group's volumes.
 
     Returns None unless the mirror has all of the volumes from the same sync round.
@@ -281,14 +283,14 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
     return "no replica is complete yet" if "syncing" in states else "the nodes with the replicas are offline"
 
 
-def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:
+def _explain_unreplicated_writes(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:
     """Return why no ready replica has all acknowledged commits and requests, or "" if one has them."""
     return min(
         (explain_missing_writes(state, group, copy.node_id) for copy in copies if copy.state == "ready"), default=""
     )
 
 
-def _make_move(state: State, group: VolumeGroup) -> OngoingMoveView | None:
+def _make_move_view(state: State, group: VolumeGroup) -> OngoingMoveView | None:
     if (handover := group.handover) is None:
         return None
     since, message = format_utc(handover.since_s), describe_wait(find_move_conflict(state, group))

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
 from consensus.queries.backups import restores
-from consensus.queries.backups.restore_progress import observe_restore
-from consensus.queries.backups.undo import get_undo_s
+from consensus.queries.backups.restore_progress import measure_restore_progress
+from consensus.queries.backups.undo import get_undo_retention_s
 from consensus.queries.stacks.operations import describe_wait, find_restore_conflict
-from consensus.queries.stacks.stack_deploys import find_row, is_migration
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.store.state import State
 
@@ -82,7 +82,7 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
     only_host_paths: bool = False
 
 
-def view_restore(state: State, row: Restore) -> RestoreDetail:
+def make_restore_detail(state: State, row: Restore) -> RestoreDetail:
     can_undo = row.previous is not None and not restores.explain_no_undo(state, row)
     return RestoreDetail(
         stack=row.stack,
@@ -97,9 +97,9 @@ def view_restore(state: State, row: Restore) -> RestoreDetail:
         point=row.source.point or None,
         data_at=format_utc(row.source.at_s),
         created_at=format_utc(row.created_at_s),
-        finished_at=time_or_none(row.finished_at_s),
-        undo_until=format_utc((row.swapped_at_s or 0.0) + get_undo_s(state)) if can_undo else None,
-        volumes=[_view_volume(row, each) for each in row.volumes],
+        finished_at=format_optional_time(row.finished_at_s),
+        undo_until=format_utc((row.swapped_at_s or 0.0) + get_undo_retention_s(state)) if can_undo else None,
+        volumes=[_make_restore_volume(row, each) for each in row.volumes],
         warnings=list(row.warnings),
         host_paths=[
             RestoreHostPath(path=each.path, node=each.node_id, size_bytes=each.size_bytes, done=each.is_applied)
@@ -109,14 +109,14 @@ def view_restore(state: State, row: Restore) -> RestoreDetail:
     )
 
 
-def _view_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
+def _make_restore_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
     return RestoreVolume(
         name=volume.name,
         source=volume.source,
         node=volume.node_id or None,
         size_bytes=volume.size_bytes,
         fetched_bytes=volume.size_bytes if volume.is_fetched else min(volume.size_bytes, volume.fetched_bytes),
-        done=volume.is_fetched and not volume.awaits_load,
+        done=volume.is_fetched and not volume.awaits_dump_load,
         latest_commits=bool(volume.until_s) if volume.is_fetched else volume.replays_wal,
         data_at=format_utc(volume.until_s or row.source.at_s),
     )
@@ -125,21 +125,23 @@ def _view_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
 def _explain_wait(state: State, row: Restore) -> str:
     nodes = {each.node_id for each in row.volumes} | {each.node_id for each in row.paths}
     if lost := sorted(each for each in nodes if each and is_lost_or_removed(state, each)):
-        return f"waiting for node {_join(lost)}"
+        return f"waiting for node {_format_name_list(lost)}"
     if row.obstacle:
         return f"waiting to stop the stack, because {row.obstacle}"
     if row.status is RestoreStatus.STOPPING:
-        is_keeping = any(each.awaits_excluded for each in row.volumes) and not restores.list_running_tasks(state, row)
+        is_keeping = any(each.awaits_excluded_files for each in row.volumes) and not restores.list_running_tasks(
+            state, row
+        )
         return "copying the excluded files" if is_keeping else "stopping the services"
     if row.status is RestoreStatus.LOADING and row.awaits_paths:
-        return f"replacing {_join([each.path for each in row.paths if not each.is_applied])}"
+        return f"replacing {_format_name_list([each.path for each in row.paths if not each.is_applied])}"
     if row.status is RestoreStatus.LOADING:
-        return f"loading the dump of {_join([each.app for each in row.volumes if each.awaits_load])}"
+        return f"loading the dump of {_format_name_list([each.app for each in row.volumes if each.awaits_dump_load])}"
     if row.status is RestoreStatus.STARTING:
         # The time passed here does not matter, because it only affects deadlines.
-        services = observe_restore(state, row, row.step_at_s)
+        services = measure_restore_progress(state, row, row.step_at_s)
         waiting = [f"{each.name} ({each.message})" for each in services if each.ready < each.wanted]
-        return f"waiting for {_join(waiting)}" if waiting else "checking that the services keep running"
+        return f"waiting for {_format_name_list(waiting)}" if waiting else "checking that the services keep running"
     if restores.map_missing_images(state, row):
         return "fetching images"
     if not all(each.node_id for each in row.volumes):
@@ -147,7 +149,7 @@ def _explain_wait(state: State, row: Restore) -> str:
     names = [each.name for each in row.volumes if not each.is_fetched]
     names += (each.path for each in row.paths if not each.is_fetched)
     return (
-        f"fetching {_join(names)}"
+        f"fetching {_format_name_list(names)}"
         if names
         else describe_wait(find_restore_conflict(state, row)) or "checking the specs"
     )
@@ -173,11 +175,11 @@ def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
     return f"the data was restored, but {row.message}{advice}" if row.failures else row.message + advice
 
 
-def _join(names: list[str]) -> str:
+def _format_name_list(names: list[str]) -> str:
     more = len(names) - _MAX_LISTED_NAMES
     return ", ".join(names[:_MAX_LISTED_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
 def _has_failed_migration(state: State, row: Restore) -> bool:
-    apps = (find_row(state, "apps", row.stack, each.name) for each in row.failures)
+    apps = (find_row_by_name(state, "apps", row.stack, each.name) for each in row.failures)
     return any(app is not None and is_migration(state, app) for app in apps)

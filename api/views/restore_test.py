@@ -7,8 +7,8 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
-from api.views.restore import view_restore
+from api.views.container import format_optional_time
+from api.views.restore import make_restore_detail
 from consensus.model.backup_policy import StackBackup
 from consensus.queries.backups.clones import compute_test_due_s
 from consensus.queries.backups.restores import find_newest_restore
@@ -35,25 +35,27 @@ class RestoreTestItem(Struct, frozen=True, kw_only=True):
     next_test_at: str | None
 
 
-def view_restore_test(state: State, row: StackBackup, now_s: float) -> RestoreTestItem:
+def make_restore_test_item(state: State, row: StackBackup, now_s: float) -> RestoreTestItem:
     tests, due_s = row.tests, compute_test_due_s(state, row, now_s)
-    status, message = _describe(state, row)
+    status, message = _describe_test_status(state, row)
     return RestoreTestItem(
         status=status,
         message=message,
         point=None if tests.last is None else tests.last.point or None,
-        finished_at=time_or_none(tests.ended_at_s),
-        last_passed_at=time_or_none(tests.passed_at_s),
-        next_test_at=time_or_none(None if due_s == math.inf else due_s),
+        finished_at=format_optional_time(tests.ended_at_s),
+        last_passed_at=format_optional_time(tests.passed_at_s),
+        next_test_at=format_optional_time(None if due_s == math.inf else due_s),
     )
 
 
-def _describe(state: State, row: StackBackup) -> tuple[_Status, str]:
+def _describe_test_status(state: State, row: StackBackup) -> tuple[_Status, str]:
     tests = row.tests
     if tests.namespace:
         if (restore := find_newest_restore(state, tests.namespace)) is None:
             return "running", "reading the recovery point"
-        return "running", "checking the result" if restore.status.is_final else view_restore(state, restore).message
+        return "running", "checking the result" if restore.status.is_final else make_restore_detail(
+            state, restore
+        ).message
     if tests.is_requested:
         return "queued", "stacks are tested one at a time"
     if tests.last is None or (row.lost is not None and tests.last.status != "failed"):

@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.fields import same_fields
+from api.views.fields import extract_struct_fields
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 
 
@@ -26,10 +26,10 @@ class SecurityPolicyItem(Struct, frozen=True, kw_only=True):
     enforce: bool
 
 
-def security_policy_item(policy: SecurityPolicy) -> SecurityPolicyItem:
-    blocked_from = policy.blocked_from
+def make_security_policy_item(policy: SecurityPolicy) -> SecurityPolicyItem:
+    blocked_from = policy.min_blocked_severity
     words = {
         "max_severity": policy.worst_allowed.word,
         "block_on_severity": "None" if blocked_from is None else blocked_from.word,
     }
-    return SecurityPolicyItem(**{**same_fields(SecurityPolicyItem, policy), **words})
+    return SecurityPolicyItem(**{**extract_struct_fields(SecurityPolicyItem, policy), **words})

@@ -57,7 +57,7 @@ class ServiceHealthCheck(Struct, frozen=True, kw_only=True):
     unhealthy_threshold: int
 
 
-class _Service(Struct, frozen=True, kw_only=True):
+class _CommonServiceFields(Struct, frozen=True, kw_only=True):
     """The service fields that the list view and the detail view share."""
 
     name: str
@@ -69,13 +69,13 @@ class _Service(Struct, frozen=True, kw_only=True):
     created_at: str
 
 
-class ServiceItem(_Service, frozen=True, kw_only=True):
+class ServiceItem(_CommonServiceFields, frozen=True, kw_only=True):
     """A service."""
 
     endpoints: list[Endpoint]
 
 
-class ServiceDetail(_Service, frozen=True, kw_only=True):
+class ServiceDetail(_CommonServiceFields, frozen=True, kw_only=True):
     """A service with its endpoints and settings.
 
     Attributes:
@@ -92,19 +92,19 @@ class ServiceDetail(_Service, frozen=True, kw_only=True):
     health_check: ServiceHealthCheck | None
 
 
-def _replica_addresses(state: State, service: Service, task: Task) -> Iterator[tuple[str | None, int | None]]:
-    ports = state.apps[task.app].ports_in(service.name, state.resolve_spec(task))
+def _list_replica_addresses(state: State, service: Service, task: Task) -> Iterator[tuple[str | None, int | None]]:
+    ports = state.apps[task.app].list_service_ports(service.name, state.resolve_spec(task))
     for number in dict.fromkeys(port.container_port for port in ports):
         yield task.status.ip_address, task.status.port_map.get(number, number)
     if not ports:
         yield task.status.ip_address, None
 
 
-def _apps(state: State, service: Service) -> list[str]:
+def _list_backing_apps(state: State, service: Service) -> list[str]:
     return sorted(state.apps_by_service.get(service.name, ()))
 
 
-def _static_addresses(service: Service) -> Iterator[tuple[str, int | None]]:
+def _list_static_addresses(service: Service) -> Iterator[tuple[str, int | None]]:
     for endpoint in service.endpoints:
         for port in service.ports:
             yield endpoint.ip_address, endpoint.port or (port.target if isinstance(port.target, int) else None)
@@ -112,10 +112,10 @@ def _static_addresses(service: Service) -> Iterator[tuple[str, int | None]]:
             yield endpoint.ip_address, endpoint.port
 
 
-def _ports(state: State, service: Service, apps: list[str]) -> list[ServicePort]:
+def _list_service_ports(state: State, service: Service, apps: list[str]) -> list[ServicePort]:
     ports = {(port.port, port.protocol): port for port in service.ports}
     for app in apps:
-        for port in state.apps[app].ports_in(service.name, state.apps[app].spec):
+        for port in state.apps[app].list_service_ports(service.name, state.apps[app].spec):
             protocol: Protocol = "udp" if port.protocol == "udp" else "tcp"
             number = port.number_in_service
             target = None if number == port.container_port else port.container_port
@@ -123,9 +123,9 @@ def _ports(state: State, service: Service, apps: list[str]) -> list[ServicePort]
     return [ports[key] for key in sorted(ports)]
 
 
-def service_item(state: State, service: Service) -> ServiceItem:
+def make_service_item(state: State, service: Service) -> ServiceItem:
     """Return the list view of a service. Its endpoints include only replicas that currently receive traffic."""
-    apps = _apps(state, service)
+    apps = _list_backing_apps(state, service)
     return ServiceItem(
         name=short(service.name),
         namespace=service.namespace,
@@ -137,37 +137,41 @@ def service_item(state: State, service: Service) -> ServiceItem:
             for app in apps
             for task in state.list_app_tasks(app)
             if is_endpoint(state, task, service.name)
-            for address, port in _replica_addresses(state, service, task)
+            for address, port in _list_replica_addresses(state, service, task)
         ]
-        + [Endpoint(None, address, port) for address, port in _static_addresses(service)],
+        + [Endpoint(None, address, port) for address, port in _list_static_addresses(service)],
         load_balancing_strategy=service.load_balancing_strategy,
         created_at=format_utc(service.created_at_s),
     )
 
 
-def service_detail(state: State, service: Service) -> ServiceDetail:
+def make_service_detail(state: State, service: Service) -> ServiceDetail:
     """Return the detail view of a service. Its endpoints include all running replicas, each with its health."""
-    apps = _apps(state, service)
+    apps = _list_backing_apps(state, service)
     checks = [check for app in apps if (check := state.apps[app].spec.serving_check) is not None]
     return ServiceDetail(
         name=short(service.name),
         namespace=service.namespace,
         domain=domain(service.name),
         virtual_ip=service.virtual_ip or None,
-        ports=_ports(state, service, apps),
+        ports=_list_service_ports(state, service, apps),
         apps=[short(app) for app in apps],
         endpoints=[
             EndpointDetail(
-                task.id, address, port, task.node_id, display_health(state, state.view_as_endpoint(task, service.name))
+                task.id,
+                address,
+                port,
+                task.node_id,
+                display_health(state, state.with_service_health(task, service.name)),
             )
             for app in apps
             for task in state.list_app_tasks(app)
             if task.wanted and task.status.state is TaskState.RUNNING
-            for address, port in _replica_addresses(state, service, task)
+            for address, port in _list_replica_addresses(state, service, task)
         ]
         + [
             EndpointDetail(None, address, port, None, Health.UNKNOWN.value)
-            for address, port in _static_addresses(service)
+            for address, port in _list_static_addresses(service)
         ],
         load_balancing_strategy=service.load_balancing_strategy,
         session_affinity=service.session_affinity,

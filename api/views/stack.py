@@ -12,16 +12,16 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from api.views.app import AppItem, app_item
+from api.views.app import AppItem, make_app_item
 from api.views.domain import make_url
-from api.views.durable_responses import DurabilityView, make_durability
-from api.views.fields import same_fields
-from api.views.job import JobItem, job_item, list_stack_jobs
+from api.views.durable_responses import DurabilityView, make_durability_view
+from api.views.fields import extract_struct_fields
+from api.views.job import JobItem, list_stack_jobs, make_job_item
 from api.views.lazy_mapping import LazyMapping
 from api.views.stack_cause import StackFailureCause, describe_stack_cause
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
-from api.views.stack_source import StackSource, describe_source
+from api.views.stack_source import StackSource, describe_git_source
 from api.views.stack_summary import HEALTHY_APP_STATUSES, StackSummary, SummaryInputs, summarise_stack
 from api.views.stack_topology import StackMember, describe_topology
 from api.views.writable_layer_data import StackLayerData
@@ -33,12 +33,12 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.queries.apps.first_start import find_proven_at_s
-from consensus.queries.backups.protection import Protection, rate_protection
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.apps.first_start import find_monitoring_end_s
+from consensus.queries.backups.protection import Protection, compute_protection_level
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.network.domain_health import describe_domain_problem, list_persistent_problems
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_row, find_settings_version
+from consensus.queries.stacks.stack_deploys import find_row_by_name, find_settings_version
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -133,9 +133,9 @@ def list_stack_names(state: State) -> list[str]:
     )
 
 
-def has_members(state: State, stack: str) -> bool:
+def stack_has_members(state: State, stack: str) -> bool:
     """Return whether the stack has apps, jobs, a git repository, or an unfinished Compose project adoption."""
-    return any(state.get_members(lookup, stack) for lookup in _MEMBER_LOOKUPS)
+    return any(state.get_indexed_keys(lookup, stack) for lookup in _MEMBER_LOOKUPS)
 
 
 def has_only_settings(state: State, stack: str) -> bool:
@@ -143,7 +143,11 @@ def has_only_settings(state: State, stack: str) -> bool:
 
     Settings left behind by a deleted stack do not count.
     """
-    return stack in state.stack_states and not has_members(state, stack) and bool(find_settings_version(state, stack))
+    return (
+        stack in state.stack_states
+        and not stack_has_members(state, stack)
+        and bool(find_settings_version(state, stack))
+    )
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
@@ -156,14 +160,14 @@ def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
 
     def find(name: str) -> list[App] | None:
         apps = [state.apps[key] for key in state.find(lookups.APPS_BY_STACK, name)]
-        return apps if has_members(state, name) or has_only_settings(state, name) else None
+        return apps if stack_has_members(state, name) or has_only_settings(state, name) else None
 
     return LazyMapping(find, lambda: list_stack_names(state))
 
 
 def find_files_secret(state: State, stack: str) -> Secret | None:
     """Return the secret that stores the files of the stack's last deploy, or None if that deploy had no files."""
-    row = state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), stack, LABEL))
+    row = state.secrets.get(find_or_make_key(make_namespace_lookup(state, "secrets"), stack, LABEL))
     return None if row is None or row.labels.get(LABEL) != stack else row
 
 
@@ -238,7 +242,7 @@ class StackView:
         self.name, self.apps = name, len(apps)
         # This is not in the cluster state. The route handler gets it from the nodes.
         self.data_outside_volumes = None
-        self.can_revert = checkpoint is not None and not checkpoint.is_spent
+        self.can_revert = checkpoint is not None and not checkpoint.has_nothing_to_roll_back
         self.clone_of = None if clone is None else clone.source
         self.blocks_outbound = clone is not None and not clone.outbound
 
@@ -250,24 +254,24 @@ class StackView:
         return StackItem(**values)
 
     def make_detail(self) -> StackDetail:
-        return StackDetail(**same_fields(StackDetail, self))
+        return StackDetail(**extract_struct_fields(StackDetail, self))
 
     @property
     def depends_on_time(self) -> bool:
         """Whether the list item can change without a state change, as it does while a deploy is in progress."""
-        return bool(self._state.get_members(lookups.OPEN_DEPLOYS, self.name))
+        return bool(self._state.get_indexed_keys(lookups.OPEN_DEPLOYS, self.name))
 
     @cached_property
     def source(self) -> StackSource | None:
-        return describe_source(self._state, self.name)
+        return describe_git_source(self._state, self.name)
 
     @cached_property
     def services(self) -> list[AppItem]:
-        return [app_item(self._state, app) for app in self._apps]
+        return [make_app_item(self._state, app) for app in self._apps]
 
     @cached_property
     def jobs(self) -> list[JobItem]:
-        return [job_item(self._state, job) for job in self._jobs]
+        return [make_job_item(self._state, job) for job in self._jobs]
 
     @cached_property
     def topology(self) -> list[StackMember]:
@@ -300,7 +304,7 @@ class StackView:
         if self._adoption is not None:
             return format_utc(self._adoption.finished_at_s or self._adoption.step_at_s)
         state, name = self._state, self.name
-        row = find_stack_pipeline(state, name) or find_row(state, "secrets", name, SETTINGS_SECRET)
+        row = find_stack_pipeline(state, name) or find_row_by_name(state, "secrets", name, SETTINGS_SECRET)
         return format_utc(0.0 if row is None else row.updated_at_s)
 
     @cached_property
@@ -314,7 +318,7 @@ class StackView:
 
     @cached_property
     def protection(self) -> Protection:
-        return rate_protection(self._state, self._apps)
+        return compute_protection_level(self._state, self._apps)
 
     @cached_property
     def deployment_ids(self) -> list[str]:
@@ -328,7 +332,7 @@ class StackView:
     @cached_property
     def watched_apps(self) -> list[str]:
         now_s, new = self._now_s, (app for app in self._apps if app.created_at_s >= self._deployed_at_s)
-        return [short(app.name) for app in new if now_s < find_proven_at_s(self._state, app, now_s, self._watch_s)]
+        return [short(app.name) for app in new if now_s < find_monitoring_end_s(self._state, app, now_s, self._watch_s)]
 
     @cached_property
     def last_deploy(self) -> StackDeploySummary | None:
@@ -336,7 +340,7 @@ class StackView:
 
     @cached_property
     def durable_responses(self) -> DurabilityView | None:
-        return make_durability(self._state, self.name) if self._members else None
+        return make_durability_view(self._state, self.name) if self._members else None
 
     @cached_property
     def unapplied(self) -> list[StackUnapplied]:
@@ -355,12 +359,12 @@ class StackView:
     @cached_property
     def summary(self) -> StackSummary:
         return summarise_stack(
-            self._state, SummaryInputs(**same_fields(SummaryInputs, self)), self._now_s, self._watch_s
+            self._state, SummaryInputs(**extract_struct_fields(SummaryInputs, self)), self._now_s, self._watch_s
         )
 
     @cached_property
     def _adoption(self) -> StackDeploy | None:
-        keys = list(self._state.get_members(lookups.UNSWITCHED_ADOPTIONS, self.name))
+        keys = list(self._state.get_indexed_keys(lookups.UNSWITCHED_ADOPTIONS, self.name))
         return self._state.stack_deploys[keys[-1]] if keys else None
 
     @cached_property

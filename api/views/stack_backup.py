@@ -9,8 +9,8 @@ from typing import Literal
 from msgspec import Struct, field
 
 from api.views.backup import S3Body, describe_target, hide_secret_key
-from api.views.container import time_or_none
-from api.views.restore_test import RestoreTestItem, view_restore_test
+from api.views.container import format_optional_time
+from api.views.restore_test import RestoreTestItem, make_restore_test_item
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
@@ -175,7 +175,9 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
     check: RepositoryCheck = field(default_factory=RepositoryCheck)
 
 
-def view_policy(state: State, policy: BackupPolicy, now_s: float, warnings: Iterable[str] = ()) -> BackupPolicyDetail:
+def make_backup_policy_detail(
+    state: State, policy: BackupPolicy, now_s: float, warnings: Iterable[str] = ()
+) -> BackupPolicyDetail:
     settings, uploads, plan = policy.settings, policy.uploads, plan_downloads(state, policy.settings, now_s)
     return BackupPolicyDetail(
         location=describe_target(policy.access.target),
@@ -190,15 +192,15 @@ def view_policy(state: State, policy: BackupPolicy, now_s: float, warnings: Iter
         verify_monthly_bytes=plan.monthly_bytes,
         verify_cycle_days=plan.cycle_days,
         created_at=format_utc(policy.created_at_s),
-        state_stored_at=time_or_none(uploads.stored_at_s),
+        state_stored_at=format_optional_time(uploads.stored_at_s),
         state_pending=uploads.requested > uploads.handled,
         state_error=uploads.error or None,
         warnings=list(warnings),
     )
 
 
-def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem:
-    row, due_s = stack_backups.get_stack_backup(state, stack), stack_backups.compute_due_s(state, stack, now_s)
+def make_stack_backup_item(state: State, stack: str, now_s: float) -> StackBackupItem:
+    row, due_s = stack_backups.get_stack_backup(state, stack), stack_backups.compute_next_backup_s(state, stack, now_s)
     good, (status, message) = row.last_good, _describe_status(state, row, is_due=due_s <= now_s)
     return StackBackupItem(
         name=stack,
@@ -207,38 +209,40 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
         message=message,
         last_success_at=None if good is None else format_utc(good.started_at_s),
         last_good_point=None if good is None else good.point,
-        consistency=None if good is None else _find_weakest(good.report.volumes.values()),
+        consistency=None if good is None else _find_weakest_consistency(good.report.volumes.values()),
         next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
         unprotected=[
             UnprotectedData(name, reason, reason == stack_backups.PENDING)
             for name, reason in sorted(stack_backups.map_unprotected(state, stack, now_s).items())
         ],
-        uncovered=_view_gaps({} if good is None else good.report.uncovered),
+        uncovered=_list_unprotected_data({} if good is None else good.report.uncovered),
         settings=row.settings,
-        restore_test=view_restore_test(state, row, now_s),
-        last=None if row.last is None else _view_result(row.last),
-        check=_view_check(state, row),
+        restore_test=make_restore_test_item(state, row, now_s),
+        last=None if row.last is None else _make_backup_result(row.last),
+        check=_make_repository_check(state, row),
         orphaned_points=list(row.check.report.orphans),
     )
 
 
-def _view_check(state: State, row: StackBackup) -> RepositoryCheck:
+def _make_repository_check(state: State, row: StackBackup) -> RepositoryCheck:
     problems = (
         backup_checks.describe_damage(row),
-        backup_checks.describe_orphans(row.stack, row.check.report),
+        backup_checks.describe_orphan_snapshots(row.stack, row.check.report),
         backup_checks.explain_unchecked(state, row),
     )
     return RepositoryCheck(
         status=backup_checks.get_stack_status(row),
-        checked_at=time_or_none(row.check.checked_at_s),
+        checked_at=format_optional_time(row.check.checked_at_s),
         problems=list(filter(None, problems)),
     )
 
 
-def _view_point_check(row: StackBackup, point: str) -> RepositoryCheck:
+def _make_recovery_point_check(row: StackBackup, point: str) -> RepositoryCheck:
     status, problem = backup_checks.get_point_status(row, point)
     checked_at_s = row.check.checked_at_s if point in row.check.report.points else None
-    return RepositoryCheck(status=status, checked_at=time_or_none(checked_at_s), problems=[problem] if problem else [])
+    return RepositoryCheck(
+        status=status, checked_at=format_optional_time(checked_at_s), problems=[problem] if problem else []
+    )
 
 
 def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_Status, str]:
@@ -247,7 +251,7 @@ def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_
     if row.running is not None:
         return "running", ""
     if row.lost is not None and not row.is_requested:
-        return "failed", stack_backups.describe_loss(row)
+        return "failed", stack_backups.describe_lost_backup(row)
     if row.is_requested or is_due:
         return "queued", stack_backups.explain_delay(state, row.stack)
     if row.last is not None and row.last.report.error:
@@ -259,7 +263,7 @@ def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_
     return ("waiting", "") if row.last_good is None else ("succeeded", row.last_good.report.warning)
 
 
-def _view_result(result: PointResult) -> StackBackupResult:
+def _make_backup_result(result: PointResult) -> StackBackupResult:
     report = result.report
     return StackBackupResult(
         number=result.number,
@@ -267,37 +271,37 @@ def _view_result(result: PointResult) -> StackBackupResult:
         point=result.point if report.is_stored else None,
         started_at=format_utc(result.started_at_s),
         finished_at=format_utc(result.ended_at_s),
-        consistency=_find_weakest(report.volumes.values()),
+        consistency=_find_weakest_consistency(report.volumes.values()),
         bytes=report.size_bytes,
         added_bytes=report.added_bytes,
         message=report.error or report.warning,
-        uncovered=_view_gaps(report.uncovered),
+        uncovered=_list_unprotected_data(report.uncovered),
     )
 
 
-def view_point(state: State, point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointItem:
+def make_recovery_point_item(state: State, point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointItem:
     return RecoveryPointItem(
         id=point.id,
         stack=point.name,
         namespace=point.name,
         cluster_id=point.incarnation,
         created_at=format_utc(point.at_s),
-        consistency=_find_weakest(each.consistency for each in point.volumes),
+        consistency=_find_weakest_consistency(each.consistency for each in point.volumes),
         complete=point.complete,
         pinned=point.id in pinned,
-        check=_view_point_check(stack_backups.get_stack_backup(state, point.name), point.id),
+        check=_make_recovery_point_check(stack_backups.get_stack_backup(state, point.name), point.id),
         bytes=point.size_bytes,
         added_bytes=point.added_bytes,
         volumes=[
             PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning, v.host_path or None) for v in point.volumes
         ],
-        uncovered=_view_gaps(point.uncovered),
+        uncovered=_list_unprotected_data(point.uncovered),
     )
 
 
-def _view_gaps(gaps: Mapping[str, str]) -> list[UnprotectedData]:
+def _list_unprotected_data(gaps: Mapping[str, str]) -> list[UnprotectedData]:
     return [UnprotectedData(*each) for each in sorted(gaps.items())]
 
 
-def _find_weakest(methods: Iterable[Consistency]) -> Consistency | None:
+def _find_weakest_consistency(methods: Iterable[Consistency]) -> Consistency | None:
     return min(methods, key=_WEAKEST_FIRST.index, default=None)

@@ -6,31 +6,31 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.app import app_item
-from api.views.domain import count_serving
+from api.views.app import make_app_item
+from api.views.domain import count_serving_replicas
 from consensus.model.alert import Alert, AlertKind
-from consensus.model.database_logins import name_reference
+from consensus.model.database_logins import name_password_reference
 from consensus.model.missing_database import (
     URL_ENGINES,
-    advise_database,
-    advise_plain_connection,
-    list_logged_variables,
+    advise_adding_database,
+    advise_disabling_tls,
+    infer_missing_url_variables,
 )
 from consensus.model.namespace import short
 from consensus.model.remedies import CANNOT_RUN_IMAGE, suggest_correction, suggest_remedy
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.queries.network.domain_health import list_persistent_problems
-from consensus.queries.network.unserved_domains import name_deploy_command
+from consensus.queries.network.unserved_domains import suggest_deploy_command
 from consensus.queries.root_causes import (
     UNSUCCESSFUL,
     RootCause,
     Stage,
-    explain_entry,
+    find_root_cause,
     find_unresolved_failure,
-    list_following_alerts,
+    list_consequent_alerts,
 )
-from consensus.queries.stacks.stack_deploys import find_row
-from consensus.queries.stacks.stack_history import Entry
+from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.stacks.stack_history import HistoryEntry
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace, list_keys
@@ -136,55 +136,65 @@ def describe_stack_cause(
     state: State, stack: str, *, shows_logs: bool, shows_variables: bool
 ) -> StackFailureCause | None:
     """Return the cause of the stack's unresolved failure; None if it has none."""
-    entry = _find_present_failure(state, stack)
+    entry = _find_current_failure(state, stack)
     if entry is None:
         return None
-    return _describe(state, stack, entry, is_unresolved=True, shows_logs=shows_logs, shows_variables=shows_variables)
+    return _make_failure_cause(
+        state, stack, entry, is_unresolved=True, shows_logs=shows_logs, shows_variables=shows_variables
+    )
 
 
 def describe_deploy_cause(state: State, row: StackDeploy, *, shows_logs: bool) -> StackFailureCause | None:
     """Return the cause of a deploy's failure; None if it has not failed."""
     if row.status not in UNSUCCESSFUL:
         return None
-    entry = _find_present_failure(state, row.stack)
+    entry = _find_current_failure(state, row.stack)
     if entry is not None and entry.row is row:
-        return _describe(state, row.stack, entry, is_unresolved=True, shows_logs=shows_logs)
-    return _describe(state, row.stack, Entry((row.number, 0), row), is_unresolved=False, shows_logs=shows_logs)
+        return _make_failure_cause(state, row.stack, entry, is_unresolved=True, shows_logs=shows_logs)
+    return _make_failure_cause(
+        state, row.stack, HistoryEntry((row.number, 0), row), is_unresolved=False, shows_logs=shows_logs
+    )
 
 
 def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
     """Return the failed deploy or build that caused an alert, or None if the alert has no such cause."""
     stack = find_resource_namespace(state, alert.resource) if alert.topic[0] in _CONSEQUENCES else None
-    entry = None if stack is None else _find_present_failure(state, stack)
-    cause = None if entry is None else explain_entry(state, entry)
-    if stack is None or entry is None or cause is None or alert.id not in list_following_alerts(state, entry, cause):
+    entry = None if stack is None else _find_current_failure(state, stack)
+    cause = None if entry is None else find_root_cause(state, entry)
+    if stack is None or entry is None or cause is None or alert.id not in list_consequent_alerts(state, entry, cause):
         return None
     subject = f"deploy {entry.number}" if isinstance(entry.row, StackDeploy) else "the build"
     return AlertCause(stack=stack, entry=entry.number or "", message=f"{subject} failed: {cause.message}")
 
 
-def is_overtaken(state: State, stack: str, entry: Entry) -> bool:
+def is_failure_superseded(state: State, stack: str, entry: HistoryEntry) -> bool:
     """Return whether a newer problem has superseded the failure of `entry`.
 
     That is the case if the deploy was rolled back and a service is down now, which that deploy does not explain.
     """
-    apps = (state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack))
+    apps = (state.apps[key] for key in state.get_indexed_keys(lookups.APPS_BY_STACK, stack))
     is_undone = entry.row.status is StackDeployStatus.ROLLED_BACK
-    return is_undone and any(app_item(state, app).status == "failed" for app in apps)
+    return is_undone and any(make_app_item(state, app).status == "failed" for app in apps)
 
 
-def _find_present_failure(state: State, stack: str) -> Entry | None:
+def _find_current_failure(state: State, stack: str) -> HistoryEntry | None:
     entry = find_unresolved_failure(state, stack)
-    return None if entry is None or is_overtaken(state, stack, entry) else entry
+    return None if entry is None or is_failure_superseded(state, stack, entry) else entry
 
 
-def _describe(
-    state: State, stack: str, entry: Entry, *, is_unresolved: bool, shows_logs: bool, shows_variables: bool = True
+def _make_failure_cause(
+    state: State,
+    stack: str,
+    entry: HistoryEntry,
+    *,
+    is_unresolved: bool,
+    shows_logs: bool,
+    shows_variables: bool = True,
 ) -> StackFailureCause | None:
-    if (cause := explain_entry(state, entry)) is None:
+    if (cause := find_root_cause(state, entry)) is None:
         return None
     row = entry.row if isinstance(entry.row, StackDeploy) else None
-    site = _observe_site(state, stack) if is_unresolved else None
+    site = _compute_site_status(state, stack) if is_unresolved else None
     variables = _list_discarded_variables(row)
     subject = ", ".join(variables) if shows_variables else "the variables"
     discarded = f"The change of {subject} was discarded." if variables else ""
@@ -201,13 +211,13 @@ def _describe(
         blocked=list(cause.blocked),
         also_failed=list(cause.also_failed),
         site=site,
-        outcome=" ".join(filter(None, (_describe_effect(row), _SITES.get(site), discarded))),
-        next_step=_choose_step(state, stack, row, cause, shows_logs=shows_logs),
-        alerts=list_following_alerts(state, entry, cause) if is_unresolved else [],
+        outcome=" ".join(filter(None, (_describe_rollback_outcome(row), _SITES.get(site), discarded))),
+        next_step=_choose_next_step(state, stack, row, cause, shows_logs=shows_logs),
+        alerts=list_consequent_alerts(state, entry, cause) if is_unresolved else [],
     )
 
 
-def _describe_effect(row: StackDeploy | None) -> str:
+def _describe_rollback_outcome(row: StackDeploy | None) -> str:
     if row is None:
         return "Nothing was deployed."
     target = "the previous deploy" if row.adoption is None else "the compose project"
@@ -225,11 +235,11 @@ def _list_discarded_variables(row: StackDeploy | None) -> list[str]:
     return [each.removeprefix("variable ") for each in names] if is_all else []
 
 
-def _observe_site(state: State, stack: str) -> Site:
+def _compute_site_status(state: State, stack: str) -> Site:
     """Return whether the stack's domains are served, or its published ports if it has no domain."""
-    apps = [state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack)]
+    apps = [state.apps[key] for key in state.get_indexed_keys(lookups.APPS_BY_STACK, stack)]
     routes = ((app, route) for app in apps for route in app.spec.routes if route.redirect is None)
-    served = [count_serving(state, app, route) > 0 for app, route in routes] or [
+    served = [count_serving_replicas(state, app, route) > 0 for app, route in routes] or [
         any(map(state.serves, state.list_app_tasks(app.name)))
         for app in apps
         if any(app.spec.published_container_ports.values())
@@ -240,14 +250,14 @@ def _observe_site(state: State, stack: str) -> Site:
     return "serving" if all(served) and not has_trouble else "degraded"
 
 
-def _choose_step(
+def _choose_next_step(
     state: State, stack: str, row: StackDeploy | None, cause: RootCause, *, shows_logs: bool
 ) -> StackNextStep:
     kind, summary = _STEPS[cause.stage]
     text = summary[0].lower() + summary[1:-1]
     if row is None:
         return StackNextStep(
-            kind=kind, text=f"{text}; {name_deploy_command(state, stack)} retries this commit", summary=summary
+            kind=kind, text=f"{text}; {suggest_deploy_command(state, stack)} retries this commit", summary=summary
         )
     is_lasting = row.status is StackDeployStatus.FAILED and row.adoption is None
     if is_lasting and row.failures and (row.rollback_changes or row.source.kind == "rollback"):
@@ -303,20 +313,20 @@ def advise_from_logs(state: State, stack: str, failure: DeployFailure) -> StackN
         # The replica may belong to a migration that the failed service waits for. Its task may have been deleted.
         task = state.tasks.get(replica.container_id)
         name = failure.name if task is None or task.run else short(task.app)
-        row = find_row(state, "apps", stack, name) or find_row(state, "jobs", stack, name)
+        row = find_row_by_name(state, "apps", stack, name) or find_row_by_name(state, "jobs", stack, name)
         if row is None:
             continue
         given = {*row.spec.env, *(mount.env for mount in (*row.spec.secrets, *row.spec.configs))}
-        has_added = any(mount.env and mount.env.startswith(name_reference("")) for mount in row.spec.secrets)
-        if has_added and (advice := advise_plain_connection(name, replica.last_lines)):
+        has_added = any(mount.env and mount.env.startswith(name_password_reference("")) for mount in row.spec.secrets)
+        if has_added and (advice := advise_disabling_tls(name, replica.last_lines)):
             return StackNextStep(kind="edit_variables", text=advice, summary=f"{advice}.")
-        for variable in list_logged_variables(replica.last_lines):
+        for variable in infer_missing_url_variables(replica.last_lines):
             # A stack that already has a database server needs only the variable.
             apps = (state.apps[key] for key in list_keys(state, "apps", stack))
             if variable not in given and not any(URL_ENGINES[variable] in app.spec.image for app in apps):
                 return StackNextStep(
                     kind="add_database",
-                    text=f"{name} has no {variable}; {advise_database(stack, variable)}",
+                    text=f"{name} has no {variable}; {advise_adding_database(stack, variable)}",
                     summary=f"{name} has no {variable}. Add a database.",
                     engine=URL_ENGINES[variable],
                 )

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
-from api.views.fields import same_fields
+from api.views.fields import extract_struct_fields
 from api.views.stack_cause import StackFailureCause, advise_from_logs, describe_deploy_cause
 from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
@@ -22,7 +22,7 @@ from consensus.model.stack_deploy import (
     StackDeployStatus,
 )
 from consensus.queries.stacks.adoptions import describe_awaited_step
-from consensus.queries.stacks.deploy_progress import ServiceProgress, ServiceState, observe_services
+from consensus.queries.stacks.deploy_progress import ServiceProgress, ServiceState, measure_service_progress
 from consensus.queries.stacks.inferred_state import infer_current_deploy
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.queries.stacks.stack_state import find_current_deploy
@@ -171,18 +171,18 @@ def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: flo
     row = find_newest_deploy(state, stack)
     if row is None:
         return None
-    message = _explain(state, row, observe_services(state, row, now_s, watch_s))
+    message = _describe_deploy_status(state, row, measure_service_progress(state, row, now_s, watch_s))
     return StackDeploySummary(number=row.number, status=row.status, message=message)
 
 
-def deploy_item(state: State, row: StackDeploy, now_s: float, watch_s: float) -> StackDeployItem:
-    return _make_item(state, row, observe_services(state, row, now_s, watch_s))
+def make_stack_deploy_item(state: State, row: StackDeploy, now_s: float, watch_s: float) -> StackDeployItem:
+    return _make_item(state, row, measure_service_progress(state, row, now_s, watch_s))
 
 
-def deploy_detail(
+def make_stack_deploy_detail(
     state: State, row: StackDeploy, now_s: float, watch_s: float, *, shows_logs: bool
 ) -> StackDeployDetail:
-    services = observe_services(state, row, now_s, watch_s)
+    services = measure_service_progress(state, row, now_s, watch_s)
     failures = [
         StackDeployFailure(
             name=each.name,
@@ -194,7 +194,7 @@ def deploy_detail(
         for each in row.failures
     ]
     return StackDeployDetail(
-        **same_fields(StackDeployItem, _make_item(state, row, services)),
+        **extract_struct_fields(StackDeployItem, _make_item(state, row, services)),
         services=[_describe_service(state, each, now_s) for each in services],
         failures=failures,
         rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
@@ -213,7 +213,7 @@ def _describe_adoption(adoption: Adoption) -> StackDeployAdoption:
     )
 
 
-def _find_current(state: State, stack: str) -> int | None:
+def _find_current_deploy_number(state: State, stack: str) -> int | None:
     is_stored = state.feature_level >= STACK_STATES
     current = find_current_deploy(state, stack) if is_stored else infer_current_deploy(state, stack)
     return None if current is None else current.number
@@ -224,13 +224,13 @@ def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgres
     return StackDeployItem(
         number=row.number,
         status=row.status,
-        message=_explain(state, row, services),
+        message=_describe_deploy_status(state, row, services),
         is_final=row.status.is_final,
         atomic=row.mode == "atomic",
-        current=row.number == _find_current(state, row.stack),
+        current=row.number == _find_current_deploy_number(state, row.stack),
         author=row.author.username,
         created_at=format_utc(row.created_at_s),
-        finished_at=time_or_none(row.finished_at_s),
+        finished_at=format_optional_time(row.finished_at_s),
         superseded_by=row.superseded_by or None,
         source=StackDeploySource(
             kind=source.kind,
@@ -272,7 +272,7 @@ def _describe_service(state: State, seen: ServiceProgress, now_s: float) -> Stac
     )
 
 
-def _explain(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> str:
+def _describe_deploy_status(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> str:
     if row.status.is_final:
         return row.message
     if state.is_suspended(row.stack):

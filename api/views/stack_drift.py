@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.apply.edited_contents import map_edited_contents
+from consensus.apply.edited_contents import map_manual_edits_by_service
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
@@ -21,7 +21,7 @@ from consensus.queries.backups.restores import list_restores
 from consensus.queries.network.unserved_domains import (
     explain_unserved_domain,
     list_unserved_domains,
-    name_deploy_command,
+    suggest_deploy_command,
 )
 from consensus.queries.stacks.git_stacks import (
     find_desired_run,
@@ -29,10 +29,10 @@ from consensus.queries.stacks.git_stacks import (
     list_newest_runs,
     map_rotated_secrets,
 )
-from consensus.queries.stacks.stack_deploys import find_row, list_deploys
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
-from consensus.queries.volumes.data_holds import explain_hold, is_held
+from consensus.queries.volumes.data_holds import explain_data_hold, is_held
 from consensus.store.state import State
 
 
@@ -74,23 +74,23 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
     Variable names are omitted unless `shows_variables` is true.
     """
     pipeline, rendering = find_stack_pipeline(state, stack), find_rendering(state, stack)
-    found = [] if pipeline is None else list(_describe_commit(state, pipeline))
+    found = [] if pipeline is None else list(_describe_undeployed_commit(state, pipeline))
     found += (
         _convert(each, each.name, explain_unserved_domain(state, stack, each))
         for each in list_unserved_domains(state, stack)
     )
     others = [] if rendering is None else [each for each in rendering.unapplied if each.kind != "domain"]
     rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_secrets_read_at_s(state, pipeline))
-    remedy = f"{name_deploy_command(state, stack)} deploys it" if others or rotated else ""
+    remedy = f"{suggest_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
         if each.kind in ("service", "volume"):
-            explain = _explain_lost_parent if each.kind == "service" else _explain_lost_mount
+            explain = _explain_missing_parent_service if each.kind == "service" else _explain_lost_mount
             found.append(_convert(each, each.name, explain(stack, each)))
             continue
         name = each.name if shows_variables else _hide_variables(each)
-        app = find_row(state, "apps", stack, each.service) if each.service else None
-        hold = explain_hold(app.name) if app is not None and is_held(state, app.name) else ""
-        found.append(_convert(each, name, hold or f"{_describe_setting(each, name)}; {remedy}"))
+        app = find_row_by_name(state, "apps", stack, each.service) if each.service else None
+        hold = explain_data_hold(app.name) if app is not None and is_held(state, app.name) else ""
+        found.append(_convert(each, name, hold or f"{_describe_unapplied_setting(each, name)}; {remedy}"))
     for variable, secret in rotated.items():
         name = variable if shows_variables else ""
         subject = f"secret {secret}" + f" of the variable {name}" * bool(name) if shows_variables else "a secret"
@@ -105,21 +105,21 @@ def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) 
     Unless `shows_variables` is true, all variables are reported as the single field ``env``.
     """
     changes = map_manual_changes(state, stack)
-    for service, fields in map_edited_contents(state, stack).items():
+    for service, fields in map_manual_edits_by_service(state, stack).items():
         changes[service] = sorted({*changes.get(service, ()), *fields})
     return [
-        StackManualChange(service=service, fields=fields if shows_variables else _merge_variables(fields))
+        StackManualChange(service=service, fields=fields if shows_variables else _collapse_to_top_level_fields(fields))
         for service, fields in sorted(changes.items())
     ]
 
 
-def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplied]:
+def _describe_undeployed_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplied]:
     """Yield the newest commit if it is not deployed, and no pipeline run is about to deploy it."""
     runs, run, running = list_newest_runs(state, pipeline), find_desired_run(state, pipeline), pipeline.running_commit
     if not runs or not all(each.status.ended for each in runs):
         return
     trigger, wanted = (
-        name_deploy_command(state, pipeline.namespace),
+        suggest_deploy_command(state, pipeline.namespace),
         "" if run is None or run.commit is None else run.commit.hash,
     )
     if running is not None and wanted in ("", running.commit.hash):
@@ -161,7 +161,7 @@ def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
     return max([at_s, *(row.swapped_at_s or 0.0 for row in list_restores(state, stack))])
 
 
-def _describe_setting(setting: Unapplied, name: str) -> str:
+def _describe_unapplied_setting(setting: Unapplied, name: str) -> str:
     if setting.kind == "update":
         return f"the update of {setting.service}{f' ({name})' * bool(name)} has not taken effect"
     if setting.kind == "variable":
@@ -170,7 +170,7 @@ def _describe_setting(setting: Unapplied, name: str) -> str:
     return f"{subject}{f' of {setting.service}' * bool(setting.service)} is not deployed"
 
 
-def _explain_lost_parent(stack: str, setting: Unapplied) -> str:
+def _explain_missing_parent_service(stack: str, setting: Unapplied) -> str:
     return (
         f"{setting.service} does not run, because it extends {setting.name}, which is gone; use `hivemind set"
         f" {setting.service} -n {stack} --extends SERVICE`, or `hivemind unset {setting.service} -n {stack} --all`"
@@ -185,10 +185,10 @@ def _explain_lost_mount(stack: str, setting: Unapplied) -> str:
 
 
 def _hide_variables(setting: Unapplied) -> str:
-    return ", ".join(_merge_variables(setting.name.split(", "))) if setting.kind == "update" else ""
+    return ", ".join(_collapse_to_top_level_fields(setting.name.split(", "))) if setting.kind == "update" else ""
 
 
-def _merge_variables(fields: list[str]) -> list[str]:
+def _collapse_to_top_level_fields(fields: list[str]) -> list[str]:
     return list(dict.fromkeys(name.partition(".")[0] for name in fields))
 
 

@@ -7,16 +7,16 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from api.views.pipeline_run import describe_run_status
-from api.views.restore import view_restore
-from api.views.stack_deploy import StackDeployChange, deploy_item
+from api.views.restore import make_restore_detail
+from api.views.stack_deploy import StackDeployChange, make_stack_deploy_item
 from consensus.encoding.timestamp import format_utc
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus
 from consensus.model.stack_deploy import DeploySource, ObjectChange, StackDeploy, StackDeployStatus
 from consensus.queries.stacks.git_stacks import find_commit, find_stack_pipeline
-from consensus.queries.stacks.stack_history import Entry, list_entries
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
@@ -91,7 +91,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
-def describe_entry(state: State, entry: Entry, now_s: float, watch_s: float) -> StackHistoryEntry:
+def describe_history_entry(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
     if isinstance(entry.row, StackDeploy):
         return _describe_deploy(state, entry.row, entry.run, now_s, watch_s)
     if isinstance(entry.row, Restore):
@@ -111,7 +111,11 @@ def describe_version(state: State, stack: str, source: DeploySource) -> str:
 def _describe_deploy(
     state: State, row: StackDeploy, run: PipelineRun | None, now_s: float, watch_s: float
 ) -> StackHistoryEntry:
-    item, source, current = deploy_item(state, row, now_s, watch_s), row.source, find_current_deploy(state, row.stack)
+    item, source, current = (
+        make_stack_deploy_item(state, row, now_s, watch_s),
+        row.source,
+        find_current_deploy(state, row.stack),
+    )
     is_rollback = source.kind == "rollback" or (run is not None and run.reason == "rollback")
     title = describe_version(state, row.stack, source)
     if source.settings:
@@ -145,10 +149,10 @@ def _describe_deploy(
 
 
 def _describe_restore(state: State, row: Restore, number: str) -> StackHistoryEntry:
-    item, current = view_restore(state, row), find_current_deploy(state, row.stack)
+    item, current = make_restore_detail(state, row), find_current_deploy(state, row.stack)
     title = f"recovery point {item.point}" if item.point else f"the state of {item.data_at[:19].replace('T', ' ')} UTC"
     if row.source.undoes:
-        restores = (each for each in list_entries(state, row.stack) if isinstance(each.row, Restore))
+        restores = (each for each in list_history_entries(state, row.stack) if isinstance(each.row, Restore))
         undone = next((each.number for each in restores if each.row.number == row.source.undoes), None)
         title = title if undone is None else f"the state before {undone}"
     is_current = current is not None and current.restore == row.number
@@ -182,25 +186,25 @@ def _describe_build(state: State, run: PipelineRun, number: str | None) -> Stack
         is_final=run.status.ended,
         author=None if commit is None else commit.author or None,
         created_at=format_utc(run.created_at_s),
-        finished_at=time_or_none(run.ended_at_s),
+        finished_at=format_optional_time(run.ended_at_s),
         commit=None if commit is None else commit.hash,
         run_id=run.id,
     )
 
 
-def list_opening_lines(entry: Entry, item: StackHistoryEntry) -> Iterator[str]:
+def list_opening_lines(entry: HistoryEntry, item: StackHistoryEntry) -> Iterator[str]:
     """Yield the opening log lines for a history entry that has no pipeline run log.
 
     Each line has the form ``step: text``.
     """
     yield f"{item.kind}: {item.title}, started at {item.created_at}{f' by {item.author}' if item.author else ''}"
     if isinstance(entry.row, StackDeploy):
-        yield from _list_changes(item.kind, entry.row.changes)
+        yield from _format_change_lines(item.kind, entry.row.changes)
     elif isinstance(entry.row, Restore):
         yield from (f"{item.kind}: replace the data of volume {each.name}" for each in entry.row.volumes)
 
 
-def list_closing_lines(entry: Entry, item: StackHistoryEntry, *, has_run_log: bool) -> Iterator[str]:
+def list_closing_lines(entry: HistoryEntry, item: StackHistoryEntry, *, has_run_log: bool) -> Iterator[str]:
     """Yield the closing log lines for a finished history entry.
 
     With `has_run_log`, the output of failed containers is omitted, because the pipeline run's log already has it.
@@ -210,13 +214,13 @@ def list_closing_lines(entry: Entry, item: StackHistoryEntry, *, has_run_log: bo
         yield f"{failure.name}: {failure.message}"
         yield from (f"{failure.name}: {line}" for replica in failure.replicas for line in replica.last_lines)
     if isinstance(row, StackDeploy) and not has_run_log:
-        yield from _list_changes("rollback", row.rollback_changes or ())
+        yield from _format_change_lines("rollback", row.rollback_changes or ())
     yield from (f"warning: {text}" for text in item.warnings)
     reason = f": {item.message.partition(chr(10))[0]}" if item.message else ""
     yield f"result: {item.status.replace('_', ' ')} at {item.finished_at}{reason}"
 
 
-def _list_changes(step: str, changes: Sequence[ObjectChange]) -> Iterator[str]:
+def _format_change_lines(step: str, changes: Sequence[ObjectChange]) -> Iterator[str]:
     for each in changes:
         if each.change != "none":
             fields, image = f" ({', '.join(each.fields)})" * bool(each.fields), f", {each.image}" * bool(each.image)

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from api.views.build_changes import BuildChange
-from api.views.owner import name_owner
+from api.views.owner import find_owner_name
 from api.views.pipeline_run import describe_run_status
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
@@ -142,7 +142,7 @@ def _describe_run(state: State, run: PipelineRun) -> StackRun:
     )
 
 
-def describe_source(state: State, stack: str) -> StackSource | None:
+def describe_git_source(state: State, stack: str) -> StackSource | None:
     """Return the view of the stack's git source, or None if the stack is not deployed from git."""
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or pipeline.spec.stack_config is None:
@@ -158,7 +158,7 @@ def describe_source(state: State, stack: str) -> StackSource | None:
         repository_url=pipeline.spec.repository_url,
         branch=pipeline.spec.branch,
         path=pipeline.spec.stack_config.path,
-        owner=name_owner(state, "pipeline", pipeline.name),
+        owner=find_owner_name(state, "pipeline", pipeline.name),
         has_webhook=bool(pipeline.hook),
         poll_interval=pipeline.spec.poll_interval or (FIRST_POLL_INTERVAL if pipeline.is_waiting_for_webhook else None),
         commit_hash=None if deployed is None else deployed.commit.hash or None,

@@ -9,14 +9,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.app import AppItem
-from api.views.stack_cause import is_overtaken
+from api.views.stack_cause import is_failure_superseded
 from api.views.stack_drift import StackUnapplied
-from api.views.stack_history import StackHistoryEntry, describe_entry
+from api.views.stack_history import StackHistoryEntry, describe_history_entry
 from api.views.stack_source import StackSource
 from consensus.model.restore import Restore
-from consensus.queries.network.unserved_domains import name_deploy_command
-from consensus.queries.root_causes import explain_entry
-from consensus.queries.stacks.stack_history import Entry, list_entries
+from consensus.queries.network.unserved_domains import suggest_deploy_command
+from consensus.queries.root_causes import find_root_cause
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
@@ -24,7 +24,7 @@ Tone = Literal["good", "busy", "warning", "bad", "quiet"]
 HEALTHY_APP_STATUSES = ("running", "completed", "scaled_down")
 """The app statuses that indicate no problem."""
 _STOPPED = {"scaled_down": "all services are stopped", "partly_stopped": "some services are stopped"}
-_RESERVATIONS = {
+_HEADLINE_SUFFIXES = {
     "deploy_failed": ", but an update has failed",
     "unreadable": ", but the repository cannot be read",
     "rolled_back": " after a rollback",
@@ -73,30 +73,30 @@ class SummaryInputs(Struct, frozen=True, kw_only=True):
 
 
 def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: float) -> StackSummary:
-    entries = list_entries(state, stack.name)
-    if (active := _find_active(entries)) is not None:
-        item = _describe_once(state, active, now_s, watch_s)
+    entries = list_history_entries(state, stack.name)
+    if (active := _find_entry_in_progress(entries)) is not None:
+        item = _describe_with_first_failure(state, active, now_s, watch_s)
         verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
-        summary = _make_summary(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
-        return replace(summary, headline=_make_sentence(f"{_name_briefly(item)} {verb}"))
-    newest = _describe_once(state, entries[-1], now_s, watch_s) if entries else None
+        summary = _make_summary(item.status, "busy", f"{_name(item)} {verb}{_format_reason_suffix(item)}", item)
+        return replace(summary, headline=_make_sentence(f"{_format_short_entry_name(item)} {verb}"))
+    newest = _describe_with_first_failure(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
     entry = _find_failed_run(stack, entries) if failed is None else entries[-1]
     if failed is None and entry is not None:
-        failed = _describe_once(state, entry, now_s, watch_s)
-    is_past = entry is not None and is_overtaken(state, stack.name, entry)
-    cause = None if entry is None or is_past else explain_entry(state, entry)
+        failed = _describe_with_first_failure(state, entry, now_s, watch_s)
+    is_past = entry is not None and is_failure_superseded(state, stack.name, entry)
+    cause = None if entry is None or is_past else find_root_cause(state, entry)
     if cause is not None and failed is newest:
         stack = replace(stack, services=[_mark_blocked(each, cause.blocked) for each in stack.services])
-    summary = _add_unapplied(_summarise_idle_stack(state, stack, failed), stack)
+    summary = _add_unapplied_changes(_summarise_idle_stack(state, stack, failed), stack)
     reason = cause.message if cause is not None and summary.entry is not None else summary.reason
     headline = _write_headline(state, stack, summary, None if is_past else failed)
     return replace(summary, headline=_make_sentence(headline), reason=reason)
 
 
-def _describe_once(state: State, entry: Entry, now_s: float, watch_s: float) -> StackHistoryEntry:
+def _describe_with_first_failure(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
     """Describe a history entry. If several services have failed, the message names only the first failure."""
-    item, cause = describe_entry(state, entry, now_s, watch_s), explain_entry(state, entry)
+    item, cause = describe_history_entry(state, entry, now_s, watch_s), find_root_cause(state, entry)
     if cause is None or not (cause.blocked or cause.also_failed):
         return item
     return replace(item, message="; ".join(filter(None, (cause.message, cause.details, cause.advice))))
@@ -112,7 +112,7 @@ def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
 
 def _write_headline(state: State, stack: SummaryInputs, summary: StackSummary, failed: StackHistoryEntry | None) -> str:
     if failed is not None and summary.entry == failed.id:
-        return f"{_name_briefly(failed)} failed{' and was rolled back' * (failed.status == 'rolled_back')}"
+        return f"{_format_short_entry_name(failed)} failed{' and was rolled back' * (failed.status == 'rolled_back')}"
     if summary.status in _STOPPED:
         return _STOPPED[summary.status]
     if unwell := [each for each in stack.services if each.status not in HEALTHY_APP_STATUSES]:
@@ -123,10 +123,10 @@ def _write_headline(state: State, stack: SummaryInputs, summary: StackSummary, f
         return "requests to the site are failing or slow" if stack.message else "nothing is deployed yet"
     current = find_current_deploy(state, stack.name)
     version = f"deploy {current.number}" if current is not None and current.number else "the stack"
-    return f"{version} is running{_RESERVATIONS.get(summary.status, '')}"
+    return f"{version} is running{_HEADLINE_SUFFIXES.get(summary.status, '')}"
 
 
-def _name_briefly(item: StackHistoryEntry) -> str:
+def _format_short_entry_name(item: StackHistoryEntry) -> str:
     return "the build" if item.kind == "build" else f"{item.kind} {item.number}"
 
 
@@ -134,7 +134,7 @@ def _make_sentence(text: str) -> str:
     return f"{text[0].upper()}{text[1:]}."
 
 
-def _find_failed_run(stack: SummaryInputs, entries: Sequence[Entry]) -> Entry | None:
+def _find_failed_run(stack: SummaryInputs, entries: Sequence[HistoryEntry]) -> HistoryEntry | None:
     """Return the history entry of the newest pipeline run if it failed, unless a user has since rolled back."""
     run = None if stack.source is None or stack.source.rolled_back else stack.source.last_run
     if run is None or run.status != "failed" or run.deployed_by:
@@ -142,7 +142,7 @@ def _find_failed_run(stack: SummaryInputs, entries: Sequence[Entry]) -> Entry | 
     return next((entry for entry in reversed(entries) if entry.run is not None and entry.run.id == run.id), None)
 
 
-def _add_unapplied(summary: StackSummary, stack: SummaryInputs) -> StackSummary:
+def _add_unapplied_changes(summary: StackSummary, stack: SummaryInputs) -> StackSummary:
     """Add the stack's first unapplied change to the summary. A `running` status then becomes `unapplied`."""
     # The `rolled_back` summary already says which commit runs, and how to deploy the newest.
     lacking = [each for each in stack.unapplied if (each.kind, summary.status) != ("commit", "rolled_back")]
@@ -161,21 +161,21 @@ def _summarise_idle_stack(state: State, stack: SummaryInputs, failed: StackHisto
         )
     if stack.status != "running":
         return _summarise_not_running(stack, failed)
-    version = _name_version(state, stack)
+    version = _format_running_version(state, stack)
     if failed is not None:
         status = "deploy_failed" if failed.restore is None else "restore_failed"
         # Unless it was rolled back, a failed deploy has changed the stack.
         is_unchanged = failed.kind == "build" or failed.status == "rolled_back"
         running = f"{version} is running" if is_unchanged else "the services are running"
         is_named = not failed.run_id or any(each.kind == "commit" for each in stack.unapplied)
-        retry = "" if is_named else f"; {name_deploy_command(state, stack.name)} runs the pipeline again"
+        retry = "" if is_named else f"; {suggest_deploy_command(state, stack.name)} runs the pipeline again"
         return _make_summary(status, "bad", f"{running}, but {_describe_failure(failed)}{retry}", failed)
     if stack.failed_updates:
-        return _make_summary("deploy_failed", "bad", f"the update of {_join(stack.failed_updates)} failed")
-    return _compare_with_repository(state, stack, version) or _make_summary("running", "good", f"{version} is running")
+        return _make_summary("deploy_failed", "bad", f"the update of {_format_name_list(stack.failed_updates)} failed")
+    return _summarise_git_problems(state, stack, version) or _make_summary("running", "good", f"{version} is running")
 
 
-def _find_active(entries: Sequence[Entry]) -> Entry | None:
+def _find_entry_in_progress(entries: Sequence[HistoryEntry]) -> HistoryEntry | None:
     """Return the history entry that is in progress, if any.
 
     A restore takes precedence over a deploy, and a deploy over the builds that wait for it.
@@ -190,7 +190,7 @@ def _summarise_not_running(stack: SummaryInputs, failed: StackHistoryEntry | Non
         for each in stack.services
         if each.status not in HEALTHY_APP_STATUSES
     ]
-    facts = [_join(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
+    facts = [_format_name_list(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
     tone: Tone = "bad" if failed or stack.status in ("failed", "degraded") else "busy" if unwell else "quiet"
     empty = "nothing is deployed yet"
     if stack.source is None and stack.status == "empty":
@@ -202,17 +202,17 @@ def _describe_status(status: str) -> str:
     return "has failed" if status == "failed" else f"is {status.replace('_', ' ')}"
 
 
-def _compare_with_repository(state: State, stack: SummaryInputs, version: str) -> StackSummary | None:
+def _summarise_git_problems(state: State, stack: SummaryInputs, version: str) -> StackSummary | None:
     if (source := stack.source) is None:
         return None
-    remedy = f"the next push or {name_deploy_command(state, stack.name)} deploys the newest commit"
+    remedy = f"the next push or {suggest_deploy_command(state, stack.name)} deploys the newest commit"
     if source.poll_error:
         reason = "the repository cannot be read: " + source.poll_error.partition("\n")[0]
         return replace(_make_summary("unreadable", "bad", f"{version} is running, but {reason}"), reason=reason)
     if source.rolled_back:
         return _make_summary("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
     if source.drifted:
-        changed = _join([each.name for each in source.drift])
+        changed = _format_name_list([each.name for each in source.drift])
         return _make_summary("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
     if source.ignored_file is not None:
         reason = source.ignored_file.describe(stack.name)
@@ -220,7 +220,7 @@ def _compare_with_repository(state: State, stack: SummaryInputs, version: str) -
     return None
 
 
-def _name_version(state: State, stack: SummaryInputs) -> str:
+def _format_running_version(state: State, stack: SummaryInputs) -> str:
     current = find_current_deploy(state, stack.name)
     commit = stack.source and stack.source.commit_hash
     if current is not None and current.source.settings and stack.source and stack.source.commit_hash is None:
@@ -236,14 +236,16 @@ def _name(item: StackHistoryEntry) -> str:
 
 
 def _describe_failure(item: StackHistoryEntry) -> str:
-    return f"{_name(item)} {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_give_reason(item)}"
+    return (
+        f"{_name(item)} {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_format_reason_suffix(item)}"
+    )
 
 
-def _give_reason(item: StackHistoryEntry) -> str:
+def _format_reason_suffix(item: StackHistoryEntry) -> str:
     return f": {item.message.partition(chr(10))[0]}" if item.message else ""
 
 
-def _join(names: Sequence[str]) -> str:
+def _format_name_list(names: Sequence[str]) -> str:
     more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
     return ", ".join(names[:_MAX_NAMED]) + more
 

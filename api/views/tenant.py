@@ -61,7 +61,7 @@ def tenant_status(tenant: Tenant) -> str:
     return "suspended" if tenant.suspended else "active"
 
 
-def tenant_item(tenant: Tenant) -> TenantItem:
+def make_tenant_item(tenant: Tenant) -> TenantItem:
     return TenantItem(
         id=tenant.id,
         name=tenant.name,
@@ -73,7 +73,7 @@ def tenant_item(tenant: Tenant) -> TenantItem:
     )
 
 
-def tenant_usage(state: State, tenant: Tenant, now_s: float) -> TenantUsage:
+def make_tenant_usage(state: State, tenant: Tenant, now_s: float) -> TenantUsage:
     use = count_tenant_use(state, tenant)
     return TenantUsage(
         tenant_id=tenant.id,
@@ -86,12 +86,12 @@ def tenant_usage(state: State, tenant: Tenant, now_s: float) -> TenantUsage:
     )
 
 
-def tenant_detail(state: State, tenant: Tenant, now_s: float) -> TenantDetail:
+def make_tenant_detail(state: State, tenant: Tenant, now_s: float) -> TenantDetail:
     return TenantDetail(
-        **structs.asdict(tenant_item(tenant)),
+        **structs.asdict(make_tenant_item(tenant)),
         resource_quotas=tenant.resource_quotas,
         defaults=tenant.defaults,
-        usage=tenant_usage(state, tenant, now_s),
+        usage=make_tenant_usage(state, tenant, now_s),
         members={**tenant.members},
         updated_at=format_utc(tenant.updated_at_s),
         description=tenant.description,

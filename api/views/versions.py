@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.container import time_or_none
+from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.namespace import short
@@ -98,7 +98,7 @@ class VersionItem(Struct, frozen=True, kw_only=True):
     in_use: bool
 
 
-def _common_fields(row: Versioned) -> dict[str, object]:
+def _collect_common_fields(row: Versioned) -> dict[str, object]:
     return {
         "id": short(row.name),
         "name": short(row.name),
@@ -114,40 +114,40 @@ def _common_fields(row: Versioned) -> dict[str, object]:
     }
 
 
-def _usage_fields(state: State, table: str, row: Versioned) -> dict[str, object]:
+def _collect_versions_and_users(state: State, table: str, row: Versioned) -> dict[str, object]:
     users = [short(name) for name in data_uses.list_users(state, table, row.name)]
-    further = data_uses.list_other_users(state, row.name) if table == "secrets" else []
+    further = data_uses.list_other_secret_consumers(state, row.name) if table == "secrets" else []
     return {"versions": row.versions, "used_by": [*users, *further]}
 
 
-def _secret_fields(state: State, row: Secret) -> dict[str, object]:
+def _collect_secret_fields(state: State, row: Secret) -> dict[str, object]:
     access = state.secret_accesses.get(row.name)
     return {
-        **_common_fields(row),
+        **_collect_common_fields(row),
         "type": row.type,
         "host": row.host,
         "username": row.username,
-        "last_accessed": time_or_none(None if access is None else access.at_s),
+        "last_accessed": format_optional_time(None if access is None else access.at_s),
     }
 
 
-def secret_item(state: State, row: Secret) -> SecretItem:
-    return SecretItem(**_secret_fields(state, row))  # type: ignore[arg-type]
+def make_secret_item(state: State, row: Secret) -> SecretItem:
+    return SecretItem(**_collect_secret_fields(state, row))  # type: ignore[arg-type]
 
 
-def secret_detail(state: State, row: Secret) -> SecretDetail:
-    return SecretDetail(**_secret_fields(state, row), **_usage_fields(state, "secrets", row))  # type: ignore[arg-type]
+def make_secret_detail(state: State, row: Secret) -> SecretDetail:
+    return SecretDetail(**_collect_secret_fields(state, row), **_collect_versions_and_users(state, "secrets", row))  # type: ignore[arg-type]
 
 
-def config_file_item(row: ConfigFile) -> ConfigFileItem:
-    return ConfigFileItem(**_common_fields(row))  # type: ignore[arg-type]
+def make_config_file_item(row: ConfigFile) -> ConfigFileItem:
+    return ConfigFileItem(**_collect_common_fields(row))  # type: ignore[arg-type]
 
 
-def config_file_detail(state: State, row: ConfigFile) -> ConfigFileDetail:
-    return ConfigFileDetail(**_common_fields(row), **_usage_fields(state, "config_files", row))  # type: ignore[arg-type]
+def make_config_file_detail(state: State, row: ConfigFile) -> ConfigFileDetail:
+    return ConfigFileDetail(**_collect_common_fields(row), **_collect_versions_and_users(state, "config_files", row))  # type: ignore[arg-type]
 
 
-def version_items(state: State, table: str, row: Versioned) -> list[VersionItem]:
+def list_version_items(state: State, table: str, row: Versioned) -> list[VersionItem]:
     """Return the stored versions of a secret or config file, newest first."""
     used = data_uses.list_used_versions(state, table, row.name)
     stored = state.secret_versions if table == "secrets" else state.config_versions

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from api.views.lazy_mapping import LazyMapping
 from api.views.replication import ReplicationView
-from api.views.replication_progress import ReplicationProgress, make_progress
+from api.views.replication_progress import ReplicationProgress, make_replication_progress
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
 from consensus.model.copy_record import KeptCopy
@@ -19,16 +19,16 @@ from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import short
 from consensus.model.quantity import Memory
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import describe_missing, find_recovery, is_from_backup
-from consensus.queries.backups.undo import compute_end_s, find_undo
+from consensus.queries.backups.recovery import describe_missing_data, find_recovery, is_known_only_from_backup
+from consensus.queries.backups.undo import compute_expiry_s, find_undo_copy
 from consensus.queries.nodes.stranded import describe_takeover, suggest_recovery
 from consensus.queries.volumes.copy_records import (
-    describe_reason,
     describe_unreachable_data,
+    describe_why_kept,
     find_live_copy,
     is_lost_or_removed,
 )
-from consensus.queries.volumes.volume_groups import find_owners, find_policy, is_in_pool
+from consensus.queries.volumes.volume_groups import find_mounting_workloads, find_policy, is_in_pool
 from consensus.store.state import State
 
 
@@ -104,7 +104,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     progress: ReplicationProgress | None = None
 
 
-def users_by_volume(state: State) -> Mapping[str, list[str]]:
+def map_tasks_by_volume(state: State) -> Mapping[str, list[str]]:
     """Map each volume to the IDs of the tasks that mount it, excluding finished job attempts."""
 
     @cache
@@ -117,13 +117,13 @@ def users_by_volume(state: State) -> Mapping[str, list[str]]:
         return users
 
     def find(volume: str) -> list[str] | None:
-        owners = sorted(find_owners(state, [volume]))
+        owners = sorted(find_mounting_workloads(state, [volume]))
         return [key for owner in owners for key in map_users(owner).get(volume, ())] or None
 
     return LazyMapping(find, lambda: state.volumes)
 
 
-def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
+def _compute_data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     """Return the `status` and `message` fields of a volume's view."""
     if volume.type != "local":
         return None, ""
@@ -131,9 +131,9 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     if volume.node_id is None or (copy is not None and copy.status == "new"):
         return "empty", ""
     # The alert also covers data that is missing on the other nodes of a global app.
-    alert = state.alerts.get(AlertKind.VOLUME_MISSING.id_of(volume.name))
+    alert = state.alerts.get(AlertKind.VOLUME_MISSING.get_lifecycle_id(volume.name))
     if copy is not None and copy.status == "missing":
-        return "missing", describe_missing(state, volume, volume.node_id)
+        return "missing", describe_missing_data(state, volume, volume.node_id)
     if is_lost_or_removed(state, volume.node_id):
         way = suggest_recovery(state, volume)
         parts = (
@@ -147,8 +147,8 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
     return "unknown" if copy is None else "present", ""
 
 
-def _make_recovery(state: State, volume: Volume) -> RecoveryView | None:
-    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
+def _make_recovery_view(state: State, volume: Volume) -> RecoveryView | None:
+    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_known_only_from_backup(state, volume))
     if recovery is None or not recovery.data_at_s:
         return None
     place = f", if {recovery.directory} is not lost with the node" if recovery.directory else ""
@@ -160,10 +160,10 @@ def _make_recovery(state: State, volume: Volume) -> RecoveryView | None:
     )
 
 
-def volume_item(
+def make_volume_item(
     state: State, volume: Volume, used_by: list[str], replication: ReplicationView | None = None
 ) -> VolumeItem:
-    status, message = _data_status(state, volume)
+    status, message = _compute_data_status(state, volume)
     policy = find_policy(state, volume.name)
     return VolumeItem(
         name=short(volume.name),
@@ -190,9 +190,9 @@ def volume_item(
         failover=policy.failover,
         in_pool=is_in_pool(state, volume.name),
         replication=replication,
-        recovery=_make_recovery(state, volume),
+        recovery=_make_recovery_view(state, volume),
         awaits_replica=policy.awaits_replica,
-        progress=make_progress(state, volume, (state.tasks[key] for key in used_by)),
+        progress=make_replication_progress(state, volume, (state.tasks[key] for key in used_by)),
     )
 
 
@@ -244,9 +244,9 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
     unreplicated: UnreplicatedCounts | None = None
 
 
-def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
+def make_kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
     size, volume = copy.size, state.volumes.get(copy.volume)
-    end_s, found = compute_end_s(state, copy), copy.comparison
+    end_s, found = compute_expiry_s(state, copy), copy.comparison
     counts = (
         None if found is None or found.problem else UnreplicatedCounts(found.missing, found.modified, found.deleted)
     )
@@ -256,7 +256,7 @@ def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
         namespace=copy.namespace,
         node_id=copy.node_id,
         status="present" if copy.found and not is_lost_or_removed(state, copy.node_id) else "unreachable",
-        reason=describe_reason(copy),
+        reason=describe_why_kept(copy),
         bytes=None if size is None else size.size_bytes,
         files=None if size is None else size.files,
         changed_at=None if size is None else format_utc(size.changed_at_s),
@@ -264,5 +264,5 @@ def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
         expires_at=None if end_s == math.inf else format_utc(end_s),
         unreplicated=counts,
         is_partial=copy.is_partial,
-        is_undo=volume is not None and copy.undo is not None and find_undo(state, volume) is copy,
+        is_undo=volume is not None and copy.undo is not None and find_undo_copy(state, volume) is copy,
     )

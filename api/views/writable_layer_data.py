@@ -16,7 +16,7 @@ from msgspec import Struct
 from consensus.model.app import App
 from consensus.model.data_paths import is_within
 from consensus.model.namespace import short
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
 from consensus.store.state import State
 from runtime.container_access import LayerData
@@ -49,7 +49,7 @@ def describe_data_paths(found: Sequence[LayerData]) -> str:
     return ", ".join(f"{'the database' if each.kind == 'database' else 'uploads in'} {each.path}" for each in found)
 
 
-def find_new_path(database: LayerData) -> str:
+def suggest_database_path(database: LayerData) -> str:
     """Return a new path, in its own subfolder, for a database file that shares a folder with the app's code."""
     folder, name = posixpath.split(database.path)
     return posixpath.join(folder, _DATABASE_FOLDER, name)
@@ -62,7 +62,7 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
     """
     target, mounted = f"{short(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
     among_code = [each for each in found if not each.folder]
-    moves = {each.path: posixpath.dirname(find_new_path(each)) for each in among_code}
+    moves = {each.path: posixpath.dirname(suggest_database_path(each)) for each in among_code}
     # Copying into a folder that already has a volume could overwrite the database that was saved there.
     moves = {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
     folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
@@ -76,15 +76,17 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
         )
         steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(copies))}`")
     if folders:
-        flags = " ".join(f"-v {shlex.quote(each)}" for each in _name_volumes(state, app.spec.namespace, folders))
+        flags = " ".join(
+            f"-v {shlex.quote(each)}" for each in _suggest_volume_mounts(state, app.spec.namespace, folders)
+        )
         steps.append(f"run `hivemind set {target} {flags}`{'' if has_several else ', which copies the files'}")
     if among_code:
-        paths, code = ", ".join(map(find_new_path, among_code)), posixpath.dirname(among_code[0].path)
+        paths, code = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
         steps.append(f"change the app to open {paths} (a volume on {code} would hide new versions of the code)")
     return f"To keep it, {'; then '.join(steps)}"
 
 
-def _name_volumes(state: State, stack: str, folders: Sequence[str]) -> Iterator[str]:
+def _suggest_volume_mounts(state: State, stack: str, folders: Sequence[str]) -> Iterator[str]:
     """Yield ``NAME:PATH`` for each folder, with an unused volume name.
 
     The name must be unused because existing files are copied only into a new volume.
@@ -93,6 +95,8 @@ def _name_volumes(state: State, stack: str, folders: Sequence[str]) -> Iterator[
     for folder in folders:
         stem = re.sub(r"[^a-z0-9]+", "-", posixpath.basename(folder).lower())[:_MAX_NAME_LENGTH].strip("-") or "data"
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
-        name = next(each for each in names if each not in taken and find_row(state, "volumes", stack, each) is None)
+        name = next(
+            each for each in names if each not in taken and find_row_by_name(state, "volumes", stack, each) is None
+        )
         taken.add(name)
         yield f"{name}:{folder}"

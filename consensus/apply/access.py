@@ -25,7 +25,7 @@ from consensus.store.state import State
 BUILT_IN = frozenset(role.value for role in Role)
 
 
-def unknown_role(state: State, names: Iterable[str]) -> Refusal | None:
+def check_roles_exist(state: State, names: Iterable[str]) -> Refusal | None:
     """Return a refusal if any of the roles does not exist, and otherwise None."""
     for name in names:
         if name not in BUILT_IN and name not in state.roles:
@@ -70,7 +70,7 @@ def create_group(draft: Draft, command: CreateGroup) -> AnyOutcome:
     group = command.group
     if group.name in draft.state.groups:
         return conflict(f"group {group.name!r} already exists")
-    refusal = unknown_role(draft.state, group.roles) or _unknown_member(draft.state, group.members)
+    refusal = check_roles_exist(draft.state, group.roles) or _check_members_exist(draft.state, group.members)
     if refusal is not None:
         return refusal
     draft.put(group)
@@ -82,7 +82,7 @@ def update_group(draft: Draft, command: UpdateGroup) -> AnyOutcome:
     known = draft.state.groups.get(group.name)
     if known is None:
         return not_found("group", group.name)
-    refusal = unknown_role(draft.state, group.roles) or _unknown_member(draft.state, group.members)
+    refusal = check_roles_exist(draft.state, group.roles) or _check_members_exist(draft.state, group.members)
     if refusal is not None:
         return refusal
     draft.put(replace(group, created_at_s=known.created_at_s))
@@ -102,14 +102,14 @@ def delete_group(draft: Draft, command: DeleteGroup) -> AnyOutcome:
     return Done()
 
 
-def _unknown_member(state: State, members: Iterable[str]) -> Refusal | None:
+def _check_members_exist(state: State, members: Iterable[str]) -> Refusal | None:
     for user_id in members:
         if user_id not in state.users:
             return invalid(f"there is no user {user_id!r}")
     return None
 
 
-def record(draft: Draft, command: RecordAccess) -> AnyOutcome:
+def record_notes_and_key_uses(draft: Draft, command: RecordAccess) -> AnyOutcome:
     for note in command.notes:
         draft.add_audit_note(note)
     for key_id, used_s in command.key_uses.items():

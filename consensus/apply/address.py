@@ -57,11 +57,11 @@ def assign(draft: Draft, command: AssignAddress) -> AnyOutcome:
             return not_found("node", node_id)
     draft.put(replace(row, assigned_to=command.assigned_to, wanted_at=command.wanted_at))
     if command.assigned_to not in (None, row.assigned_to):
-        _emit_move(draft, row.address, command.assigned_to)
+        _emit_address_moved(draft, row.address, command.assigned_to)
     return Done()
 
 
-def announce_holder(draft: Draft, command: AnnounceHolder) -> AnyOutcome:
+def record_vrrp_holder(draft: Draft, command: AnnounceHolder) -> AnyOutcome:
     row = draft.state.addresses.get(command.address)
     if row is None or row.provider is not None:
         return not_found("floating address", command.address)
@@ -69,11 +69,11 @@ def announce_holder(draft: Draft, command: AnnounceHolder) -> AnyOutcome:
         return not_found("node", command.node_id)
     if row.announced_at != command.node_id:
         draft.put(replace(row, announced_at=command.node_id))
-        _emit_move(draft, row.address, command.node_id)
+        _emit_address_moved(draft, row.address, command.node_id)
     return Done()
 
 
-def _emit_move(draft: Draft, address: str, node_id: str | None) -> None:
+def _emit_address_moved(draft: Draft, address: str, node_id: str | None) -> None:
     draft.emit(EventType.ADDRESS_MOVED, [f"address/{address}", f"node/{node_id}"], name=address, node_id=node_id)
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.apply import adopted_volumes, stack_deploy
 from consensus.apply.draft import Draft
-from consensus.apply.stack import forget_with_last_app
+from consensus.apply.stack import drop_checkpoint_if_no_apps
 from consensus.commands import (
     AbortAdoption,
     BindAdoptedVolumes,
@@ -28,7 +28,7 @@ from consensus.queries.stacks.stack_deploys import find_newest_deploy, list_depl
 _CHANGED = "the adoption has ended or changed meanwhile"
 
 
-def _find_copying(draft: Draft, deploy: str) -> tuple[StackDeploy, Adoption] | None:
+def _find_copying_adoption(draft: Draft, deploy: str) -> tuple[StackDeploy, Adoption] | None:
     row = draft.state.stack_deploys.get(deploy)
     if row is None or row.adoption is None or not row.adoption.is_copying or is_abandoned(row):
         return None
@@ -36,7 +36,7 @@ def _find_copying(draft: Draft, deploy: str) -> tuple[StackDeploy, Adoption] | N
 
 
 def report_progress(draft: Draft, command: ReportAdoptionProgress) -> AnyOutcome:
-    if (found := _find_copying(draft, command.deploy)) is None:
+    if (found := _find_copying_adoption(draft, command.deploy)) is None:
         return conflict(_CHANGED)
     row, adoption = found
     # Do not bump the deploy's version, or progress reports would make a concurrent cancellation fail.
@@ -46,7 +46,7 @@ def report_progress(draft: Draft, command: ReportAdoptionProgress) -> AnyOutcome
 
 
 def stop_project(draft: Draft, command: StopAdoptedProject) -> AnyOutcome:
-    if (found := _find_copying(draft, command.deploy)) is None:
+    if (found := _find_copying_adoption(draft, command.deploy)) is None:
         return conflict(_CHANGED)
     row, adoption = found
     if adoption.stage is AdoptionStage.COPYING:
@@ -56,19 +56,19 @@ def stop_project(draft: Draft, command: StopAdoptedProject) -> AnyOutcome:
 
 
 def bind_volumes(draft: Draft, command: BindAdoptedVolumes) -> AnyOutcome:
-    found = _find_copying(draft, command.deploy)
+    found = _find_copying_adoption(draft, command.deploy)
     if found is None or found[1].stage is not AdoptionStage.STOPPING:
         return conflict(_CHANGED)
     row, adoption = found
-    if reason := adopted_volumes.explain_unbindable(draft.state, row.stack, adoption):
+    if reason := adopted_volumes.explain_bind_blocker(draft.state, row.stack, adoption):
         return abort(draft, AbortAdoption(row.id, reason))
-    adopted_volumes.bind(draft, row.stack, adoption)
+    adopted_volumes.bind_copied_data(draft, row.stack, adoption)
     stack_deploy.update(draft, row, adoption=replace(adoption, stage=AdoptionStage.STARTING))
     return Done()
 
 
 def abort(draft: Draft, command: AbortAdoption) -> AnyOutcome:
-    if (found := _find_copying(draft, command.deploy)) is None:
+    if (found := _find_copying_adoption(draft, command.deploy)) is None:
         return conflict(_CHANGED)
     stack_deploy.update(draft, found[0], status=StackDeployStatus.ROLLING_BACK, message=command.reason)
     return Done()
@@ -93,5 +93,5 @@ def delete(draft: Draft, command: DeleteAdoption) -> AnyOutcome:
     if newest is not None and newest.adoption is not None and newest.adoption.stage is not AdoptionStage.SWITCHED:
         for row in list_deploys(draft.state, command.stack):
             draft.delete(StackDeploy, row.id)
-        forget_with_last_app(draft, command.stack)
+        drop_checkpoint_if_no_apps(draft, command.stack)
     return Done()

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
-from consensus.apply.wording import standardize
+from consensus.apply.wording import apply_standard_wording
 from consensus.commands import AcknowledgeAlert, RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
@@ -20,7 +20,7 @@ def raise_alert(draft: Draft, command: RaiseAlert) -> AnyOutcome:
     known = draft.state.alerts.get(command.alert.id)
     if known is None:
         draft.put(command.alert)
-        _emit(draft, EventType.ALERT_CREATED, command.alert)
+        _emit_alert_event(draft, EventType.ALERT_CREATED, command.alert)
     elif known.message != command.alert.message:
         draft.put(replace(known, message=command.alert.message))
     return Done()
@@ -31,17 +31,19 @@ def resolve(draft: Draft, command: ResolveAlert) -> AnyOutcome:
     if alert is None:
         return not_found("alert", command.alert_id)
     draft.delete(Alert, alert.id)
-    _emit(draft, EventType.ALERT_RESOLVED, alert)
+    _emit_alert_event(draft, EventType.ALERT_RESOLVED, alert)
     return Done()
 
 
-def raise_kind(draft: Draft, kind: AlertKind, subject: str, severity: Severity, resource: str, message: str) -> None:
+def raise_alert_of_kind(
+    draft: Draft, kind: AlertKind, subject: str, severity: Severity, resource: str, message: str
+) -> None:
     """Raise the alert of `kind` about `subject`, as a side effect of another command."""
     raised = Alert(
-        id=kind.id_of(subject),
+        id=kind.get_lifecycle_id(subject),
         severity=severity,
         resource=resource,
-        message=standardize(message, draft.state.feature_level),
+        message=apply_standard_wording(message, draft.state.feature_level),
         created_at_s=draft.time_s,
         kind=kind,
         subject=subject,
@@ -49,10 +51,10 @@ def raise_kind(draft: Draft, kind: AlertKind, subject: str, severity: Severity, 
     raise_alert(draft, RaiseAlert(raised))
 
 
-def resolve_kind(draft: Draft, kind: AlertKind, subject: str) -> None:
+def resolve_alert_of_kind(draft: Draft, kind: AlertKind, subject: str) -> None:
     """Resolve the alert of `kind` about `subject`, if there is one."""
-    if kind.id_of(subject) in draft.state.alerts:
-        resolve(draft, ResolveAlert(kind.id_of(subject)))
+    if kind.get_lifecycle_id(subject) in draft.state.alerts:
+        resolve(draft, ResolveAlert(kind.get_lifecycle_id(subject)))
 
 
 def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
@@ -71,7 +73,7 @@ def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
     return Done()
 
 
-def _emit(draft: Draft, event_type: EventType, alert: Alert) -> None:
+def _emit_alert_event(draft: Draft, event_type: EventType, alert: Alert) -> None:
     draft.emit(
         event_type,
         [f"alert/{alert.id}", alert.resource],

@@ -12,7 +12,7 @@ from consensus.commands import (
     UpdateAlertReceiver,
 )
 from consensus.encoding.timestamp import parse_deadline
-from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence, sent_id
+from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence, make_sent_alert_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, invalid, not_found
 from consensus.queries.apps import data_uses
 
@@ -38,13 +38,13 @@ def delete(draft: Draft, command: DeleteAlertReceiver) -> AnyOutcome:
     return rows.delete(draft, command)
 
 
-def record(draft: Draft, command: RecordSentAlerts) -> AnyOutcome:
+def record_sent_alerts(draft: Draft, command: RecordSentAlerts) -> AnyOutcome:
     if command.receiver not in draft.state.alert_receivers:
         return not_found("alert receiver", command.receiver)
     for alert in command.begun:
-        draft.put(SentAlert(id=sent_id(command.receiver, alert.id), receiver=command.receiver, alert=alert))
+        draft.put(SentAlert(id=make_sent_alert_id(command.receiver, alert.id), receiver=command.receiver, alert=alert))
     for alert_id in command.ended:
-        if (key := sent_id(command.receiver, alert_id)) in draft.state.sent_alerts:
+        if (key := make_sent_alert_id(command.receiver, alert_id)) in draft.state.sent_alerts:
             draft.delete(SentAlert, key)
     return Done()
 

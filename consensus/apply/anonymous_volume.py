@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus.apply import copy_record
 from consensus.apply.draft import Draft
 from consensus.apply.task import retire
-from consensus.apply.volume import bind_empty
+from consensus.apply.volume import bind_as_empty_volume
 from consensus.apply.volume import create as create_volume
 from consensus.commands import AdoptAnonymousVolumes, ClaimAnonymousVolumes, CreateVolume, EndVolumeAdoption
 from consensus.model.anonymous_volume import (
@@ -33,18 +33,18 @@ from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import find_group
-from consensus.queries.volumes.writers import is_of_app
-from consensus.store.anonymous_volumes import find_slot_volumes, is_left_behind, list_anonymous_mounts
+from consensus.queries.volumes.writers import belongs_to_app
+from consensus.store.anonymous_volumes import find_slot_volumes, is_volume_abandoned, list_anonymous_mounts
 from consensus.store.names import make_key
 
 _MAX_PREFIX_LENGTH = 44
 """Maximum length of a volume name's prefix, so that with the slot and random suffix it fits 63 characters."""
 
 
-def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
+def claim_for_container(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     task = _find_task_on_node(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):
         return task
@@ -60,7 +60,7 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
         volume = None if mount is None else draft.state.volumes.get(mount.volume)
         if mount is None or volume is None:
             continue
-        if volume.node_id != task.node_id and is_left_behind(draft.state, task, volume):
+        if volume.node_id != task.node_id and is_volume_abandoned(draft.state, task, volume):
             left_behind.append(volume.name)
         else:
             found.append(mount)
@@ -69,18 +69,18 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     # to end.
     is_moving = any((group := find_group(draft.state, each.name)) and group.is_stopping for each in volumes)
     if is_moving or any(volume.is_bound and volume.node_id not in (None, task.node_id) for volume in volumes):
-        _put_slot(draft, task, _with_used(slot, found))
+        _store_slot_volumes(draft, task, _with_mounts_in_use(slot, found))
         retire(draft, task)
         return Done()
     for volume in volumes:
         if volume.type == "local" and volume.node_id is None:
             # A user has recreated a deleted volume under the same name.
-            bind_empty(draft, volume, task)
+            bind_as_empty_volume(draft, volume, task)
     missing = [path for path in command.paths if path not in {mount.path for mount in found}]
     mounts = [*found, *(_create(draft, task, command.container, path) for path in missing)]
     dropped = [mount for mount in slot.used if mount.container == command.container]
     slot = replace(slot, used=tuple(m for m in slot.used if m not in dropped), unused=(*slot.unused, *dropped))
-    _put_slot(draft, task, _with_used(slot, mounts), left_behind)
+    _store_slot_volumes(draft, task, _with_mounts_in_use(slot, mounts), left_behind)
     _put_task_mounts(draft, task, mounts)
     for mount in mounts:
         # Only now is it known which other volumes a new volume is mounted with, which affects where it is stored.
@@ -109,7 +109,7 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
             draft.put(VolumeAdoption(copy.volume, command.node_id, source, copy.line))
     _put_task_mounts(draft, task, mounts)
     app = draft.state.apps.get(task.app)
-    if not mounts or app is None or not is_of_app(app, task):
+    if not mounts or app is None or not belongs_to_app(app, task):
         return Done()
     slot = find_slot_volumes(draft.state, task) or SlotVolumes(since_s=task.created_at_s)
     present = {mount.place: mount for mount in (*slot.unused, *slot.used) if mount.volume in draft.state.volumes}
@@ -117,7 +117,7 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     used = [mount for mount in mounts if takes_over or mount.place not in present]
     displaced = [present[mount.place] for mount in used if mount.place in present]
     left_behind = [mount.volume for mount in (*displaced, *mounts) if mount not in used]
-    _put_slot(draft, task, _with_used(slot, used), left_behind)
+    _store_slot_volumes(draft, task, _with_mounts_in_use(slot, used), left_behind)
     for other in draft.state.list_app_tasks(task.app) if displaced else ():
         started_empty = other.node_id is not None and not set(displaced).isdisjoint(
             list_anonymous_mounts(draft.state, other)
@@ -146,7 +146,9 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
     spec = draft.state.specs[task.app, task.revision]
     namespace, app = spec.namespace, short(task.app)
     prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_MAX_PREFIX_LENGTH].strip("-")
-    name = make_key(map_namespaces(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.mint()}")
+    name = make_key(
+        make_namespace_lookup(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.generate_id()}"
+    )
     labels = {APP_LABEL: app, PATH_LABEL: path}
     if STACK_LABEL in spec.labels:
         # Inherit the stack label, so that `stack rm --volumes` deletes the volume.
@@ -157,7 +159,7 @@ def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMou
     return AnonymousMount(container, path, name)
 
 
-def _with_used(slot: SlotVolumes, mounts: Sequence[AnonymousMount]) -> SlotVolumes:
+def _with_mounts_in_use(slot: SlotVolumes, mounts: Sequence[AnonymousMount]) -> SlotVolumes:
     """Return `slot` with `mounts` in use, replacing any mounts at the same container paths."""
     places = {mount.place for mount in mounts}
     used = [*(mount for mount in slot.used if mount.place not in places), *mounts]
@@ -165,7 +167,7 @@ def _with_used(slot: SlotVolumes, mounts: Sequence[AnonymousMount]) -> SlotVolum
     return replace(slot, used=tuple(sorted(used, key=lambda mount: mount.place)), unused=unused)
 
 
-def _put_slot(draft: Draft, task: Task, slot: SlotVolumes, left_behind: Sequence[str] = ()) -> None:
+def _store_slot_volumes(draft: Draft, task: Task, slot: SlotVolumes, left_behind: Sequence[str] = ()) -> None:
     row = draft.state.app_volumes.get(task.app) or AppVolumes(app=task.app)
     if row.slots.get(slot_key(task)) == slot and not left_behind:
         return

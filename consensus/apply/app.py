@@ -8,15 +8,15 @@ from heapq import nsmallest
 from msgspec.structs import replace
 
 from consensus.apply import database, legacy_conflicts
-from consensus.apply.data_pins import check_secrets_and_configs, newest_versions, pinned
+from consensus.apply.data_pins import check_secrets_and_configs, find_newest_versions, pin_versions
 from consensus.apply.draft import Draft
-from consensus.apply.http_route import domain_port_conflict, route_conflict
+from consensus.apply.http_route import check_domain_port_conflict, check_route_conflict
 from consensus.apply.namespace import check_foreign_references
 from consensus.apply.rollout import fail_unfinished_deployments, scale_deployment
-from consensus.apply.security_policy import refused_images
-from consensus.apply.service import create_app_services, delete_unused_services, port_taken
-from consensus.apply.slots import desired_tasks_by_slot, free_slots, surplus
-from consensus.apply.stack import forget_with_last_app
+from consensus.apply.security_policy import check_image_policies
+from consensus.apply.service import create_app_services, delete_unused_services, refuse_taken_port
+from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot, surplus
+from consensus.apply.stack import drop_checkpoint_if_no_apps
 from consensus.apply.task import create_task, retire
 from consensus.apply.volume import check_volume_ownership, ensure_volumes
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
@@ -33,12 +33,12 @@ from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
-from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped, list_ended_replicas
-from consensus.queries.apps.followed_apps import record_followed
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped, list_ended_replicas
+from consensus.queries.apps.followed_apps import record_dependency_versions
 from consensus.queries.apps.stop_order import has_dependents
-from consensus.queries.security.confinement import confines
+from consensus.queries.security.confinement import should_confine_workload
 from consensus.queries.stacks.operations import explain_upgrade_refusal
-from consensus.queries.stacks.stack_state import returns_to_stop
+from consensus.queries.stacks.stack_state import rolls_back_to_stopped
 from consensus.store.anonymous_volumes import list_slots_with_data
 
 MAX_TASKS_PER_COMMAND = 500
@@ -54,11 +54,11 @@ def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
         # The leader chooses the nodes (`PlaceGlobalApp`).
         spec = replace(spec, replicas=0)
     spec = spec.sized(spec.replicas)
-    refusal = _conflicts(draft, spec)
+    refusal = _check_new_app(draft, spec)
     if refusal is not None:
         return refusal
-    versions = newest_versions(draft.state, spec)
-    spec = pinned(spec, versions)
+    versions = find_newest_versions(draft.state, spec)
+    spec = pin_versions(spec, versions)
     revision = draft.put_spec(spec)
     app = App(
         spec=spec,
@@ -67,11 +67,11 @@ def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
         updated_at_s=draft.time_s,
         history=(Revision(1, revision, draft.time_s, "deployed"),),
         data_versions=versions,
-        confined=confines(draft.state, draft.reach),
+        confined=should_confine_workload(draft.state, draft.reach),
     )
-    app = record_followed(draft.state, app)
+    app = record_dependency_versions(draft.state, app)
     draft.put_app(app)
-    _emit(draft, EventType.APP_CREATED, app, image=spec.image)
+    _emit_app_event(draft, EventType.APP_CREATED, app, image=spec.image)
     ensure_volumes_and_services(draft, app)
     tasks = [create_task(draft, app, slot) for slot in range(1, min(spec.replicas, MAX_TASKS_PER_COMMAND) + 1)]
     return Deployed(name=app.name, service=app.service_name, task_ids=[task.id for task in tasks])
@@ -83,7 +83,7 @@ def ensure_volumes_and_services(draft: Draft, app: App) -> None:
     create_app_services(draft, app)
 
 
-def _conflicts(draft: Draft, spec: AppSpec) -> Refusal | None:
+def _check_new_app(draft: Draft, spec: AppSpec) -> Refusal | None:
     if spec.name in draft.state.apps:
         return conflict(f"app {spec.name!r} already exists; PUT /apps/{format_for_url(spec.name)} changes it")
     if spec.name in draft.state.jobs:
@@ -93,15 +93,15 @@ def _conflicts(draft: Draft, spec: AppSpec) -> Refusal | None:
         or check_volume_ownership(draft, spec, spec.replicas)
         or check_secrets_and_configs(draft, spec)
         or check_priority_class(draft, spec)
-        or port_conflict(draft, spec)
-        or domain_port_conflict(draft, spec)
-        or route_conflict(draft, spec)
-        or dependency_cycle(draft, spec)
-        or refused_images(draft, spec)
+        or check_port_conflict(draft, spec)
+        or check_domain_port_conflict(draft, spec)
+        or check_route_conflict(draft, spec)
+        or check_dependency_cycle(draft, spec)
+        or check_image_policies(draft, spec)
     )
 
 
-def dependency_cycle(draft: Draft, spec: AppSpec) -> Refusal | None:
+def check_dependency_cycle(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Refuse circular dependencies. An app may depend on one that does not exist yet."""
     waiters = {dependency.app: spec.name for dependency in spec.depends_on}
     queue = deque(waiters)
@@ -143,7 +143,7 @@ def _check_preemption_permission(draft: Draft, spec: WorkloadSpec, wanted: Prior
     return Refusal(code=RefusalCode.DENIED, message=message)
 
 
-def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
+def check_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Return a refusal if the spec's host ports collide with ports that are already published.
 
     This covers both the ports that the spec publishes and the ports that its replicas bind through host networking.
@@ -151,37 +151,37 @@ def port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     contested = draft.state.find_contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
     for bound in sorted(HostPort(*key) for key in contested):
         everywhere = PublishedPort(bound.port, bound.protocol)
-        owner = draft.state.find_publisher(everywhere)
+        owner = draft.state.find_app_publishing_port(everywhere)
         service = draft.state.service_by_host_port.get((bound.port, bound.protocol))
         if owner is not None or service is not None:
             noun = "app" if owner else "service"
-            return port_taken(draft, everywhere, noun, owner or service or "", spec.namespace)
+            return refuse_taken_port(draft, everywhere, noun, owner or service or "", spec.namespace)
     if not spec.ports:
         return None
     contested = draft.state.find_contested_ports(spec.published_addresses, but=spec.name)
     addresses = {address for addresses in set(spec.published_addresses.values()) for address in addresses}
-    virtual = {address for address in addresses if address and _is_virtual(draft, address)}
+    virtual = {address for address in addresses if address and _is_overlay_address(draft, address)}
     for i, given in enumerate(spec.ports if contested or virtual else ()):
         if (not virtual and (given.host_port, given.protocol) not in contested) or (port := given.published) is None:
             continue
-        owner = draft.state.find_publisher(port, but=spec.name)
+        owner = draft.state.find_app_publishing_port(port, but=spec.name)
         if owner is not None:
-            return port_taken(draft, port, "app", owner, spec.namespace)
+            return refuse_taken_port(draft, port, "app", owner, spec.namespace)
         service = draft.state.service_by_host_port.get((port.host_port, port.protocol))
         if service is not None:
-            return port_taken(draft, port, "service", service, spec.namespace)
+            return refuse_taken_port(draft, port, "service", service, spec.namespace)
         if port.address in virtual:
             return invalid(f"ports[{i}].host_address: expected an address of a node, got {port.address}")
     return None
 
 
-def _is_virtual(draft: Draft, address: str) -> bool:
+def _is_overlay_address(draft: Draft, address: str) -> bool:
     """Whether an address belongs to a container or a service."""
     network = Network() if draft.state.cluster is None else draft.state.cluster.network
     return in_ranges((*network.ranges, *network.ranges6, network.service_range), address)
 
 
-def not_scalable(app: App) -> Refusal | None:
+def check_scalable(app: App) -> Refusal | None:
     if not app.spec.is_global:
         return None
     return conflict(
@@ -228,14 +228,14 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
-    refusal = not_scalable(app) or (None if command.reason else check_replica_bounds(app, command.replicas))
+    refusal = check_scalable(app) or (None if command.reason else check_replica_bounds(app, command.replicas))
     refusal = refusal or check_volume_ownership(draft, app.spec, command.replicas)
     if refusal is not None:
         return refusal
     previous = app.spec.replicas
     if command.replicas > previous and (
         upgrading := explain_upgrade_refusal(draft.state, app.name)
-        or legacy_conflicts.explain_upgrading(draft.state, app.name)
+        or legacy_conflicts.explain_upgrade_conflict(draft.state, app.name)
     ):
         return conflict(upgrading)
     if command.reason:
@@ -257,10 +257,10 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     # If the app must not run twice, a slot is free only after its last replica has been deleted.
     taken = {task.slot for task in tasks} if app.spec.keep_lost else slots
     with_data, lacking = list_slots_with_data(draft.state, app.name), max(0, command.replicas - len(slots))
-    free = free_slots(taken, lacking, with_data)
+    free = choose_free_slots(taken, lacking, with_data)
     if with_data:
         # A different slot would have different data, so leave occupied slots for the leader to fill later.
-        free = [slot for slot in free_slots(slots, lacking, with_data) if slot not in taken]
+        free = [slot for slot in choose_free_slots(slots, lacking, with_data) if slot not in taken]
     created = [create_task(draft, app, slot).id for slot in free]
     removed = surplus(draft.state, slots, command.replicas)
     for task in removed:
@@ -294,11 +294,11 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
         return not_found("app", command.name)
     if is_stopped(draft.state, app):
         if not app.spec.is_global:
-            replicas = count_replicas_at_start(draft.state, app) or command.replicas
+            replicas = count_replicas_before_stop(draft.state, app) or command.replicas
             return scale(draft, ScaleApp(name=app.name, replicas=replicas))
         draft.delete(StoppedApp, app.name)
         draft.put_app(replace(app, updated_at_s=draft.time_s))
-    elif app.spec.replicas and returns_to_stop(draft.state, app):
+    elif app.spec.replicas and rolls_back_to_stopped(draft.state, app):
         # A rollback is about to stop this app, but other apps that start now may depend on it.
         draft.put_app(app := replace(app, updated_at_s=draft.time_s))
         scale_deployment(draft, app, app.spec.replicas)
@@ -311,7 +311,7 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
     return Scaled(name=app.name, previous_replicas=replicas, new_replicas=replicas, created=[], removed=removed)
 
 
-def _emit(draft: Draft, event: EventType, app: App, **data: object) -> None:
+def _emit_app_event(draft: Draft, event: EventType, app: App, **data: object) -> None:
     if draft.state.feature_level >= APP_EVENTS:
         draft.emit(event, [f"app/{app.name}"], name=app.name, app=app.name, **data)
 
@@ -335,7 +335,7 @@ def restart(draft: Draft, command: RestartApp) -> AnyOutcome:
         return not_found("app", command.name)
     # Clear the known architectures: the image may have changed since a node detected them.
     app = replace(app, generation=app.generation + 1, updated_at_s=draft.time_s, architectures={})
-    draft.put_app(record_followed(draft.state, app))
+    draft.put_app(record_dependency_versions(draft.state, app))
     return Done()
 
 
@@ -344,15 +344,15 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     if app is None:
         return not_found("app", command.name)
     fail_unfinished_deployments(draft, app)
-    database.record_image(draft, app)
-    database.forget_app(draft, app.name)
+    database.label_volume_with_image(draft, app)
+    database.delete_database_record(draft, app.name)
     draft.delete_app(app)
     if app.name in draft.state.app_volumes:
         # The volumes stay. As with Docker, a new app of this name starts with new ones.
         draft.delete(AppVolumes, app.name)
-    _emit(draft, EventType.APP_DELETED, app)
+    _emit_app_event(draft, EventType.APP_DELETED, app)
     for task_id in nsmallest(MAX_TASKS_PER_COMMAND, draft.state.task_ids_by_app.get(app.name, ())):
         retire(draft, draft.state.tasks[task_id])
     delete_unused_services(draft, app.service_names, app.name)
-    forget_with_last_app(draft, app.spec.namespace)
+    drop_checkpoint_if_no_apps(draft, app.spec.namespace)
     return Done()

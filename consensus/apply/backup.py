@@ -30,7 +30,7 @@ from consensus.model.namespace import format_for_command, format_for_url
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.security.owners import explain_stop
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.queries.stacks.operations import describe_wait, find_volume_conflict
 from consensus.store.state import State
 
@@ -42,7 +42,7 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
             f"backup schedule {spec.name!r} already exists; PUT"
             f" /backup-schedules/{format_for_url(spec.name)} changes it"
         )
-    refusal = _check_volume(draft.state, spec)
+    refusal = _check_volume_is_local(draft.state, spec)
     if refusal is not None:
         return refusal
     now_s = draft.time_s
@@ -53,7 +53,7 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
     return Done()
 
 
-def _check_volume(state: State, spec: BackupSpec) -> Refusal | None:
+def _check_volume_is_local(state: State, spec: BackupSpec) -> Refusal | None:
     volume = state.volumes.get(spec.volume)
     if volume is None:
         return invalid(f"volume: there is no volume {spec.volume!r}")
@@ -67,7 +67,7 @@ def update(draft: Draft, command: UpdateBackupSchedule) -> AnyOutcome:
     known = draft.state.backup_schedules.get(spec.name)
     if known is None:
         return not_found("backup schedule", spec.name)
-    refusal = _check_volume(draft.state, spec)
+    refusal = _check_volume_is_local(draft.state, spec)
     if refusal is not None:
         return refusal
     changed = replace(known, spec=spec, updated_at_s=draft.time_s)
@@ -96,9 +96,9 @@ def delete_volume_schedules(draft: Draft, volume: str) -> None:
 
 def _forget(draft: Draft, name: str) -> None:
     draft.delete(BackupSchedule, name)
-    alert.resolve_kind(draft, AlertKind.BACKUP_FAILED, name)
-    alert.resolve_kind(draft, AlertKind.BACKUP_UNREADABLE, name)
-    alert.resolve_kind(draft, AlertKind.TARGET_SHARED, name)
+    alert.resolve_alert_of_kind(draft, AlertKind.BACKUP_FAILED, name)
+    alert.resolve_alert_of_kind(draft, AlertKind.BACKUP_UNREADABLE, name)
+    alert.resolve_alert_of_kind(draft, AlertKind.TARGET_SHARED, name)
 
 
 def explain_node_unavailable(state: State, schedule: BackupSchedule) -> str:
@@ -113,7 +113,7 @@ def explain_node_unavailable(state: State, schedule: BackupSchedule) -> str:
     return ""
 
 
-def explain_blocker(state: State, schedule: BackupSchedule) -> str:
+def explain_backup_blocker(state: State, schedule: BackupSchedule) -> str:
     """Return why a backup cannot start now, or "" if it can."""
     if state.is_rehearsal:
         return f"backups are suspended: {REHEARSAL}"
@@ -155,8 +155,8 @@ def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
 
 
 def _begin(draft: Draft, schedule: BackupSchedule, *, is_requested: bool = False) -> AnyOutcome:
-    stop = explain_stop(draft.state, "backup-schedule", schedule.name, draft.time_s)
-    if reason := stop or explain_blocker(draft.state, schedule):
+    stop = explain_stopped_delegate(draft.state, "backup-schedule", schedule.name, draft.time_s)
+    if reason := stop or explain_backup_blocker(draft.state, schedule):
         return conflict(reason)
     if (claim := find_volume_conflict(draft.state, Step.VOLUME_BACKUP, schedule.spec.volume)) is not None:
         if not is_requested:
@@ -166,7 +166,7 @@ def _begin(draft: Draft, schedule: BackupSchedule, *, is_requested: bool = False
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
     run = BackupRun(number=schedule.next_number, node_id=node_id, started_at_s=draft.time_s)
     draft.put(replace(schedule, running=run, next_number=run.number + 1, run_now=False, is_requested=False))
-    _emit(draft, EventType.BACKUP_STARTED, schedule, run)
+    _emit_backup_event(draft, EventType.BACKUP_STARTED, schedule, run)
     return BackupStarted(number=run.number)
 
 
@@ -192,19 +192,21 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
     schedule = replace(schedule, running=None, last=result, next_number=next_number)
     if command.error:
         draft.put(replace(schedule, failures=schedule.failures + 1))
-        _emit(draft, EventType.BACKUP_FAILED, schedule, run, message=command.error)
+        _emit_backup_event(draft, EventType.BACKUP_FAILED, schedule, run, message=command.error)
     else:
         draft.put(replace(schedule, failures=0, last_good=result))
         stored, size = command.stored, command.size_bytes
-        _emit(draft, EventType.BACKUP_COMPLETED, schedule, run, stored=stored, size=size, message=command.warning)
+        _emit_backup_event(
+            draft, EventType.BACKUP_COMPLETED, schedule, run, stored=stored, size=size, message=command.warning
+        )
     if command.error or command.warning:
         _raise_alert(draft, schedule, command.error or command.warning)
     else:
-        alert.resolve_kind(draft, AlertKind.BACKUP_FAILED, schedule.name)
+        alert.resolve_alert_of_kind(draft, AlertKind.BACKUP_FAILED, schedule.name)
     return Done()
 
 
-def interrupt(draft: Draft, volume: str, reason: str) -> None:
+def fail_running_file_backups(draft: Draft, volume: str, reason: str) -> None:
     """Fail any file backup in progress on a volume that is about to be overwritten. The leader retries it."""
     for schedule in draft.state.list_backup_schedules(volume):
         if schedule.running is not None and schedule.spec.dump is None:
@@ -247,7 +249,7 @@ def end_verification(draft: Draft, command: EndVerification) -> AnyOutcome:
     )
     draft.put(replace(schedule, verifying=None, last_verification=result))
     if not command.error:
-        alert.resolve_kind(draft, kind, name)
+        alert.resolve_alert_of_kind(draft, kind, name)
         return Done()
     argument = format_for_command(name, volume.namespace)
     message = (
@@ -255,7 +257,7 @@ def end_verification(draft: Draft, command: EndVerification) -> AnyOutcome:
         f" `hivemind volume backup-schedule run {argument} --wait`, and check it with"
         f" `hivemind volume backup-schedule verify {argument}`"
     )
-    alert.raise_kind(draft, kind, name, Severity.CRITICAL, f"volume/{volume.name}", message)
+    alert.raise_alert_of_kind(draft, kind, name, Severity.CRITICAL, f"volume/{volume.name}", message)
     return Done()
 
 
@@ -265,7 +267,7 @@ def _raise_alert(draft: Draft, schedule: BackupSchedule, reason: str) -> None:
         argument = format_for_command(schedule.name, draft.state.volumes[volume].namespace)
         reason += f"; correct that, then try again with `hivemind volume backup-schedule run {argument} --wait`"
     raised = Alert(
-        id=kind.id_of(schedule.name),
+        id=kind.get_lifecycle_id(schedule.name),
         severity=Severity.WARNING,
         resource=f"volume/{volume}",
         message=f"backup of volume {volume} by schedule {schedule.name}: {reason}",
@@ -276,7 +278,9 @@ def _raise_alert(draft: Draft, schedule: BackupSchedule, reason: str) -> None:
     alert.raise_alert(draft, RaiseAlert(raised))
 
 
-def _emit(draft: Draft, event_type: EventType, schedule: BackupSchedule, run: BackupRun, **data: str | int) -> None:
+def _emit_backup_event(
+    draft: Draft, event_type: EventType, schedule: BackupSchedule, run: BackupRun, **data: str | int
+) -> None:
     name, volume = schedule.name, schedule.spec.volume
     resources = [f"backup-schedule/{name}", f"volume/{volume}", f"node/{run.node_id}"]
     about = {"schedule": name, "volume": volume, "number": run.number, "node_id": run.node_id}

@@ -25,15 +25,15 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.recovery_point import make_point_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.backups.backup_checks import describe_damage, describe_orphans
+from consensus.queries.backups.backup_checks import describe_damage, describe_orphan_snapshots
 from consensus.queries.backups.stack_backups import (
     NO_POLICY,
-    apply_presence,
-    describe_loss,
+    apply_existence_check,
+    describe_lost_backup,
     explain_suspension,
-    find_expected,
+    find_expected_backup,
     get_stack_backup,
-    is_covered,
+    is_covered_by_policy,
     list_data_volumes,
 )
 
@@ -51,7 +51,7 @@ def set_policy(draft: Draft, command: commands.SetBackupPolicy) -> AnyOutcome:
             if row.last_check is not None:
                 draft.put(replace(row, last_check=replace(row.last_check, error=_REOPENED)))
     else:
-        _forget_results(draft)
+        _reset_backup_results(draft)
         draft.put(BackupPolicy(**asdict(command), created_at_s=draft.time_s))
     return Done()
 
@@ -66,18 +66,18 @@ def update_policy(draft: Draft, command: commands.UpdateBackupPolicy) -> AnyOutc
 def delete_policy(draft: Draft, _command: commands.DeleteBackupPolicy) -> AnyOutcome:
     if draft.state.backup_policy is None:
         return conflict(NO_POLICY)
-    _forget_results(draft)
+    _reset_backup_results(draft)
     draft.delete(BackupPolicy, POLICY_ID)
     return Done()
 
 
-def mark_exposed(draft: Draft, command: commands.MarkRepositoryExposed) -> AnyOutcome:
+def mark_repository_exposed(draft: Draft, command: commands.MarkRepositoryExposed) -> AnyOutcome:
     if (known := draft.state.backup_policy) is not None:
         draft.put(replace(known, exposed_to=command.node_id))
     return Done()
 
 
-def _forget_results(draft: Draft) -> None:
+def _reset_backup_results(draft: Draft) -> None:
     for stack, row in sorted(draft.state.stack_backups.items()):
         new = StackBackup(stack=stack, settings=row.settings, next_number=row.next_number, included_by=row.included_by)
         if draft.state.feature_level >= RECORDED_FAILURES:
@@ -85,8 +85,8 @@ def _forget_results(draft: Draft) -> None:
             # the repository is used again.
             new = replace(new, unstored=(*row.unstored, *([row.running.point] if row.running else ())))
         draft.put(new)
-        alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
-        alert.resolve_kind(draft, _FAILED, stack)
+        alert.resolve_alert_of_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
+        alert.resolve_alert_of_kind(draft, _FAILED, stack)
         _update_check_alerts(draft, stack)
 
 
@@ -97,7 +97,7 @@ def forget_cluster(draft: Draft) -> None:
         _update_check_alerts(draft, row.stack)
 
 
-def set_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
+def set_stack_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
     row, included = get_stack_backup(draft.state, command.stack), set(command.settings.include or ())
     if command.included_by is None and not included.issubset(row.settings.include or ()):
         return conflict(f"the included host paths of stack {row.stack} have changed meanwhile")
@@ -111,7 +111,7 @@ def request(draft: Draft, command: commands.RequestStackBackups) -> AnyOutcome:
     if (reason := explain_suspension(draft.state)) or policy is None:
         return conflict(reason)
     for stack in command.stacks:
-        if not is_covered(draft.state, stack):
+        if not is_covered_by_policy(draft.state, stack):
             return not_found("stack", stack)
         draft.put(replace(get_stack_backup(draft.state, stack), is_requested=True))
     if command.with_state:
@@ -119,7 +119,7 @@ def request(draft: Draft, command: commands.RequestStackBackups) -> AnyOutcome:
     return Done()
 
 
-def begin(draft: Draft, command: commands.BeginStackBackup) -> AnyOutcome:
+def begin_stack_backup(draft: Draft, command: commands.BeginStackBackup) -> AnyOutcome:
     row, cluster = get_stack_backup(draft.state, command.stack), draft.state.cluster
     if (reason := explain_suspension(draft.state)) or cluster is None:
         return conflict(reason)
@@ -128,7 +128,7 @@ def begin(draft: Draft, command: commands.BeginStackBackup) -> AnyOutcome:
     point = make_point_id(draft.time_s, f"{cluster.id} {row.stack} {draft.index}")
     run = PointRun(number=command.number, point=point, started_at_s=draft.time_s)
     draft.put(replace(row, running=run, next_number=run.number + 1, is_requested=False))
-    _emit(draft, EventType.STACK_BACKUP_STARTED, row.stack, point, "")
+    _emit_stack_backup_event(draft, EventType.STACK_BACKUP_STARTED, row.stack, point, "")
     return Done()
 
 
@@ -150,20 +150,20 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
             postdated_s = tuple(each.created_at_s for each in saved if each.created_at_s > draft.time_s)
             result = replace(result, postdated_s=postdated_s)
         draft.put(replace(row, running=None, last=result, last_good=result, failures=0, lost=None))
-        _emit(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
-        alert.resolve_kind(draft, _FAILED, stack)
-        _store_check(draft, stack, command.check)
+        _emit_stack_backup_event(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
+        alert.resolve_alert_of_kind(draft, _FAILED, stack)
+        _store_check_report(draft, stack, command.check)
         return Done()
     draft.put(replace(row, running=None, last=result, failures=row.failures + 1))
-    _emit(draft, EventType.STACK_BACKUP_FAILED, stack, result.point, report.error)
-    _store_check(draft, stack, command.check)
+    _emit_stack_backup_event(draft, EventType.STACK_BACKUP_FAILED, stack, result.point, report.error)
+    _store_check_report(draft, stack, command.check)
     if row.failures or not report.is_interrupted:
         message = f"the backup of stack {stack} failed: {report.error}. `hivemind backup run {stack}` tries again"
-        alert.raise_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+        alert.raise_alert_of_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     return Done()
 
 
-def forget_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutcome:
+def forget_recovery_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutcome:
     row = get_stack_backup(draft.state, command.stack)
     if row.last_good is not None and row.last_good.point == command.point:
         draft.put(row := replace(row, last_good=None))
@@ -178,20 +178,22 @@ def forget_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutc
     return Done()
 
 
-def record_presence(draft: Draft, command: commands.RecordPointPresence) -> AnyOutcome:
-    _store_presence(draft, command.stack, command.point, command.problem)
+def record_point_presence(draft: Draft, command: commands.RecordPointPresence) -> AnyOutcome:
+    _store_point_presence(draft, command.stack, command.point, command.problem)
     return Done()
 
 
-def _store_presence(draft: Draft, stack: str, point: str, problem: str) -> None:
+def _store_point_presence(draft: Draft, stack: str, point: str, problem: str) -> None:
     known = get_stack_backup(draft.state, stack)
-    if (row := apply_presence(known, point, problem)) == known:
+    if (row := apply_existence_check(known, point, problem)) == known:
         return
     draft.put(row)
     if row.lost is not None:
-        alert.raise_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", describe_loss(row))
+        alert.raise_alert_of_kind(
+            draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", describe_lost_backup(row)
+        )
     elif not row.failures:
-        alert.resolve_kind(draft, _FAILED, stack)
+        alert.resolve_alert_of_kind(draft, _FAILED, stack)
 
 
 def record_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcome:
@@ -200,17 +202,17 @@ def record_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcom
         return conflict(f"the backups of stack {row.stack} have changed during the check")
     if command.report is None:
         draft.put(replace(row, last_check=replace(row.check, error=command.error)))
-    _store_check(draft, row.stack, command.report)
+    _store_check_report(draft, row.stack, command.report)
     return Done()
 
 
-def _store_check(draft: Draft, stack: str, report: CheckReport | None) -> None:
+def _store_check_report(draft: Draft, stack: str, report: CheckReport | None) -> None:
     """Store a repository check's report, if any, and update the last good backup and the alerts to match it."""
     if report is not None:
         row = get_stack_backup(draft.state, stack)
         draft.put(replace(row, last_check=BackupCheck(report=report, checked_at_s=draft.time_s)))
-        if (good := find_expected(row)) is not None and good.point in report.points:
-            _store_presence(draft, stack, good.point, report.damaged.get(good.point, ""))
+        if (good := find_expected_backup(row)) is not None and good.point in report.points:
+            _store_point_presence(draft, stack, good.point, report.damaged.get(good.point, ""))
     _update_check_alerts(draft, stack)
 
 
@@ -218,24 +220,24 @@ def _update_check_alerts(draft: Draft, stack: str) -> None:
     row = get_stack_backup(draft.state, stack)
     for kind, message in (
         (AlertKind.BACKUP_DAMAGED, describe_damage(row)),
-        (AlertKind.BACKUP_ORPHANED, describe_orphans(stack, row.check.report)),
+        (AlertKind.BACKUP_ORPHANED, describe_orphan_snapshots(stack, row.check.report)),
     ):
         if message:
-            alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+            alert.raise_alert_of_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
         else:
-            alert.resolve_kind(draft, kind, stack)
+            alert.resolve_alert_of_kind(draft, kind, stack)
 
 
 def forget_stack(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcome:
-    if command.stack in draft.state.stack_backups and not is_covered(draft.state, command.stack):
-        alert.resolve_kind(draft, _FAILED, command.stack)
-        alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, command.stack)
+    if command.stack in draft.state.stack_backups and not is_covered_by_policy(draft.state, command.stack):
+        alert.resolve_alert_of_kind(draft, _FAILED, command.stack)
+        alert.resolve_alert_of_kind(draft, AlertKind.RESTORE_TEST_FAILED, command.stack)
         draft.delete(StackBackup, command.stack)
         _update_check_alerts(draft, command.stack)
     return Done()
 
 
-def record_upload(draft: Draft, command: commands.RecordStateUpload) -> AnyOutcome:
+def record_state_upload(draft: Draft, command: commands.RecordStateUpload) -> AnyOutcome:
     if (policy := draft.state.backup_policy) is None:
         return conflict(NO_POLICY)
     known = policy.uploads
@@ -245,5 +247,5 @@ def record_upload(draft: Draft, command: commands.RecordStateUpload) -> AnyOutco
     return Done()
 
 
-def _emit(draft: Draft, event_type: EventType, stack: str, point: str, message: str) -> None:
+def _emit_stack_backup_event(draft: Draft, event_type: EventType, stack: str, point: str, message: str) -> None:
     draft.emit(event_type, [f"stack-backup/{stack}"], stack=stack, point=point, message=message)

@@ -20,7 +20,7 @@ from consensus.model.event import EventType
 from consensus.model.namespace import format_for_url, short
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.network.certificates import list_dependents
 from consensus.store.names import find_or_make_key
 
@@ -50,7 +50,7 @@ def replace_contents(draft: Draft, command: ReplaceCertificate) -> AnyOutcome:
 def _store(draft: Draft, row: Certificate, issued: IssuedCertificate, data_key: DataKey) -> None:
     _store_data_key(draft, data_key)
     draft.put(replace(row, issued=issued, updated_at_s=draft.time_s))
-    _emit(draft, EventType.CERTIFICATE_ISSUED, row, source=row.source, domains=list(issued.domains))
+    _emit_certificate_event(draft, EventType.CERTIFICATE_ISSUED, row, source=row.source, domains=list(issued.domains))
 
 
 def _store_data_key(draft: Draft, data_key: DataKey) -> None:
@@ -58,7 +58,7 @@ def _store_data_key(draft: Draft, data_key: DataKey) -> None:
         draft.put(data_key)
 
 
-def _emit(draft: Draft, kind: EventType, row: Certificate, **data: object) -> None:
+def _emit_certificate_event(draft: Draft, kind: EventType, row: Certificate, **data: object) -> None:
     draft.emit(kind, [f"certificate/{row.name}"], name=short(row.name), **data)
 
 
@@ -70,7 +70,7 @@ def delete(draft: Draft, command: DeleteCertificate) -> AnyOutcome:
     if apps:
         return conflict(f"certificate {short(row.name)!r} is used by {', '.join(apps)}")
     draft.delete(Certificate, row.name)
-    _emit(draft, EventType.CERTIFICATE_DELETED, row)
+    _emit_certificate_event(draft, EventType.CERTIFICATE_DELETED, row)
     return Done()
 
 
@@ -97,7 +97,7 @@ def cancel_backoffs(draft: Draft) -> None:
 
 
 def request(draft: Draft, command: RequestCertificate) -> AnyOutcome:
-    key = find_or_make_key(map_namespaces(draft.state, "certificates"), command.namespace, command.domain)
+    key = find_or_make_key(make_namespace_lookup(draft.state, "certificates"), command.namespace, command.domain)
     if key in draft.state.certificates:
         return conflict(f"certificate {key!r} already exists")
     draft.put(
@@ -134,12 +134,12 @@ def report_order(draft: Draft, command: ReportOrder) -> AnyOutcome:
             at_s=draft.time_s,
             retry_at_s=command.retry_at_s,
         )
-        _emit(draft, EventType.CERTIFICATE_FAILED, row, reason=command.failure)
+        _emit_certificate_event(draft, EventType.CERTIFICATE_FAILED, row, reason=command.failure)
     draft.put(replace(row, order=command.order, failure=failure))
     return Done()
 
 
-def issue(draft: Draft, command: IssueCertificate) -> AnyOutcome:
+def record_issued_certificate(draft: Draft, command: IssueCertificate) -> AnyOutcome:
     row = _find_managed_certificate(draft, command.name)
     if isinstance(row, Refusal):
         return row
@@ -150,7 +150,7 @@ def issue(draft: Draft, command: IssueCertificate) -> AnyOutcome:
     return Done()
 
 
-def record_account(draft: Draft, command: RecordAcmeAccount) -> AnyOutcome:
+def record_acme_account(draft: Draft, command: RecordAcmeAccount) -> AnyOutcome:
     _store_data_key(draft, command.data_key)
     draft.put(command.row)
     return Done()

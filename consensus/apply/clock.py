@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.commands import RewindSchedules, RewindTimes, RewindWaits
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.future_times import is_rewound, list_future_s, restart_waits
-from consensus.store.timestamps import Use, change_times, list_rows
+from consensus.queries.future_times import list_row_future_timestamps, reset_future_waits, should_rewind_timestamp
+from consensus.store.timestamps import TimestampPurpose, list_rows_with_timestamps, map_timestamps
 
 
 def rewind(draft: Draft, command: RewindSchedules) -> AnyOutcome:
@@ -29,32 +29,34 @@ def rewind(draft: Draft, command: RewindSchedules) -> AnyOutcome:
     return Done()
 
 
-def rewind_times(draft: Draft, command: RewindTimes) -> AnyOutcome:
-    rows = list(list_rows(draft.state))
-    if not (future_s := sorted({at_s for _, row in rows for at_s in list_future_s(row, command)})):
+def rewind_future_timestamps(draft: Draft, command: RewindTimes) -> AnyOutcome:
+    rows = list(list_rows_with_timestamps(draft.state))
+    if not (future_s := sorted({at_s for _, row in rows for at_s in list_row_future_timestamps(row, command)})):
         return Done()
     # Map the future times into one second, preserving their order and keeping equal times equal.
     step_s = min(0.001, 1 / len(future_s))
     moved_s = {at_s: command.to_s + rank * step_s for rank, at_s in enumerate(future_s)}
 
-    def correct(owner: Any, use: Use, at_s: float) -> float:
-        if is_rewound(command, use, at_s):
+    def correct(owner: Any, use: TimestampPurpose, at_s: float) -> float:
+        if should_rewind_timestamp(command, use, at_s):
             return moved_s[at_s]
-        if use is Use.DEADLINE and future_s[0] <= at_s < math.inf:
+        if use is TimestampPurpose.DEADLINE and future_s[0] <= at_s < math.inf:
             # A deadline keeps the time that remained when the wrong clock was last used.
             return command.to_s + max(0.0, at_s - future_s[-1])
-        if use is Use.EXPIRY and is_rewound(command, Use.EVENT, created_s := owner.created_at_s):
+        if use is TimestampPurpose.EXPIRY and should_rewind_timestamp(
+            command, TimestampPurpose.EVENT, created_s := owner.created_at_s
+        ):
             return float(at_s - created_s + moved_s[created_s])
         return at_s
 
     for table, row in rows:
-        if (corrected := change_times(row, correct)) is not row:
-            draft.put_retimed(table, corrected)
+        if (corrected := map_timestamps(row, correct)) is not row:
+            draft.put_with_corrected_times(table, corrected)
     return Done()
 
 
-def rewind_waits(draft: Draft, command: RewindWaits) -> AnyOutcome:
-    for table, row in list(list_rows(draft.state)):
-        if (corrected := restart_waits(row, command)) is not row:
-            draft.put_retimed(table, corrected)
+def rewind_timeout_starts(draft: Draft, command: RewindWaits) -> AnyOutcome:
+    for table, row in list(list_rows_with_timestamps(draft.state)):
+        if (corrected := reset_future_waits(row, command)) is not row:
+            draft.put_with_corrected_times(table, corrected)
     return Done()

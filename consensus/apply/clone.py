@@ -18,8 +18,8 @@ from consensus.model.backup_policy import StackBackup
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.backups.backup_checks import has_testable_backup
-from consensus.queries.backups.clones import has_ended, is_in_use, is_occupied
-from consensus.queries.backups.stack_backups import explain_suspension, get_stack_backup, is_covered
+from consensus.queries.backups.clones import is_leftover_test_clone, is_namespace_in_use, is_namespace_occupied
+from consensus.queries.backups.stack_backups import explain_suspension, get_stack_backup, is_covered_by_policy
 from consensus.queries.stacks.previews import has_objects
 from consensus.store.tables import find_namespace, list_keys
 
@@ -38,7 +38,7 @@ def create(draft: Draft, command: CreateClone) -> AnyOutcome:
     state = draft.state
     # A test needs a completely empty namespace, because everything in it is deleted when the test ends.
     has_more = has_objects(state, name) if command.row.is_test else list_keys(state, "pipelines", name)
-    if is_in_use(state, name) or has_more or name in state.previews or state.is_restore_test(name):
+    if is_namespace_in_use(state, name) or has_more or name in state.previews or state.is_restore_test(name):
         advice = f"; to replace that clone, first run `hivemind stack rm {name} --volumes`" * (name in state.clones)
         return conflict(f"target: namespace {name!r} is in use{advice}")
     draft.put(command.row)
@@ -57,51 +57,57 @@ def track(draft: Draft) -> None:
         row.stack for table, key in draft.written if table == "restores" and (row := draft.before.restores.get(key))
     )
     for name in sorted(names):
-        if name in draft.state.clones and not draft.state.is_restore_test(name) and not is_occupied(draft.state, name):
+        if (
+            name in draft.state.clones
+            and not draft.state.is_restore_test(name)
+            and not is_namespace_occupied(draft.state, name)
+        ):
             draft.delete(Clone, name)
 
 
-def request_tests(draft: Draft, command: RequestRestoreTests) -> AnyOutcome:
+def request_restore_tests(draft: Draft, command: RequestRestoreTests) -> AnyOutcome:
     if reason := explain_suspension(draft.state):
         return conflict(reason)
     for stack in command.stacks:
-        if not is_covered(draft.state, stack):
+        if not is_covered_by_policy(draft.state, stack):
             return not_found("stack", stack)
         if command.point is None and not has_testable_backup(draft.state, stack):
             return conflict(f"stack {stack!r} has no backup yet: run `hivemind backup run {stack}`")
-        _update_tests(draft, stack, is_requested=True, wanted_point=command.point)
+        _update_restore_test_state(draft, stack, is_requested=True, wanted_point=command.point)
     return Done()
 
 
-def begin_test(draft: Draft, command: BeginRestoreTest) -> AnyOutcome:
+def begin_restore_test(draft: Draft, command: BeginRestoreTest) -> AnyOutcome:
     row = draft.state.stack_backups.get(command.stack)
     if row is None or row.tests.namespace:
         return conflict(f"stack {command.stack!r} has no backups, or is being tested")
-    namespace = f"verify-{row.stack[:_MAX_STEM_LENGTH]}-{draft.mint()}"
-    _update_tests(draft, row.stack, namespace=namespace, is_requested=False, wanted_point=None)
+    namespace = f"verify-{row.stack[:_MAX_STEM_LENGTH]}-{draft.generate_id()}"
+    _update_restore_test_state(draft, row.stack, namespace=namespace, is_requested=False, wanted_point=None)
     return Done()
 
 
-def end_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
+def end_restore_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
     stack, result, kind = command.stack, command.result, AlertKind.RESTORE_TEST_FAILED
     tests = get_stack_backup(draft.state, stack).tests
     if not tests.namespace or tests.namespace != command.namespace:
         return conflict(f"this restore test of stack {stack!r} has already ended")
     passed_at_s = draft.time_s if result.status == "passed" else tests.passed_at_s
-    _update_tests(draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s)
+    _update_restore_test_state(
+        draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s
+    )
     if draft.state.feature_level >= GUARDED_BACKUPS:
-        _update_tests(draft, stack, skips=tests.skips + 1 if result.status == "skipped" else 0)
-        _update_tests(
+        _update_restore_test_state(draft, stack, skips=tests.skips + 1 if result.status == "skipped" else 0)
+        _update_restore_test_state(
             draft, stack, total_bytes=result.total_bytes or tests.total_bytes, cursor=result.cursor or tests.cursor
         )
-    if message := _describe_problem(draft, get_stack_backup(draft.state, stack), result):
-        alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+    if message := _describe_restore_test_alert(draft, get_stack_backup(draft.state, stack), result):
+        alert.raise_alert_of_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     elif result.status != "skipped":
-        alert.resolve_kind(draft, kind, stack)
+        alert.resolve_alert_of_kind(draft, kind, stack)
     return Done()
 
 
-def _describe_problem(draft: Draft, row: StackBackup, result: RestoreTestResult) -> str:
+def _describe_restore_test_alert(draft: Draft, row: StackBackup, result: RestoreTestResult) -> str:
     stack, passed_at_s, now_s = row.stack, row.tests.passed_at_s, draft.time_s
     repeat = f"`hivemind backup verify {stack}` repeats the test"
     if result.status == "failed" and draft.state.feature_level >= RESTIC_FORMAT:
@@ -124,22 +130,22 @@ def _describe_problem(draft: Draft, row: StackBackup, result: RestoreTestResult)
     return ""
 
 
-def _update_tests(draft: Draft, stack: str, **changes: Any) -> None:
+def _update_restore_test_state(draft: Draft, stack: str, **changes: Any) -> None:
     row = get_stack_backup(draft.state, stack)
     draft.put(replace(row, tests=replace(row.tests, **changes)))
 
 
 def delete_test(draft: Draft, command: DeleteTestClone) -> AnyOutcome:
     name = command.namespace
-    if name not in draft.state.clones or not has_ended(draft.state, draft.state.clones[name]):
+    if name not in draft.state.clones or not is_leftover_test_clone(draft.state, draft.state.clones[name]):
         return conflict(f"namespace {name!r} is not that of a finished restore test")
-    restore.forget_stack(draft, name)
+    restore.delete_stack_restores(draft, name)
     outcomes = list(preview.delete_objects(draft, name))
     refusals = [each for each in outcomes if isinstance(each, Refusal)]
     # Some objects can only be deleted once the containers have stopped.
     if refusals and len(refusals) == len(outcomes):
         return refusals[0]
-    if not (is_occupied(draft.state, name) or has_objects(draft.state, name)):
+    if not (is_namespace_occupied(draft.state, name) or has_objects(draft.state, name)):
         draft.delete(Clone, name)
     return Done()
 
@@ -148,10 +154,10 @@ def forget_cluster(draft: Draft) -> None:
     """After a cluster restore, end the original cluster's restore tests and delete their clones."""
     skipped = RestoreTestResult("skipped", "the cluster was restored from a backup")
     for stack, row in sorted(draft.state.stack_backups.items()):
-        _update_tests(draft, stack, is_requested=False)
+        _update_restore_test_state(draft, stack, is_requested=False)
         if row.tests.namespace:
-            end_test(draft, EndRestoreTest(stack, row.tests.namespace, skipped))
+            end_restore_test(draft, EndRestoreTest(stack, row.tests.namespace, skipped))
     for name in sorted(filter(draft.state.is_restore_test, draft.state.clones)):
         # After a refusal, the new leader deletes the rest.
         delete_test(draft, DeleteTestClone(name))
-        stack_state.forget(draft, name)
+        stack_state.delete_stack_state(draft, name)

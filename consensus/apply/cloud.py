@@ -22,7 +22,7 @@ from consensus.model.event import EventType
 from consensus.model.join_token import JoinToken
 from consensus.model.namespace import DEFAULT, split
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 
 
@@ -32,7 +32,7 @@ def create_provider(draft: Draft, command: CreateCloudProvider) -> AnyOutcome:
 
 def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
     new, old = command.row, draft.state.cloud_providers.get(command.row.name)
-    machines, addresses = _machines_of(draft, new.name), _list_addresses(draft, new.name)
+    machines, addresses = _list_provider_machines(draft, new.name), _format_floating_addresses(draft, new.name)
     for field in ("provider_type", "region", "project"):
         if old is not None and machines and getattr(new, field) != getattr(old, field):
             return conflict(f"{field}: cannot change, because the provider has machines: {', '.join(machines)}")
@@ -42,20 +42,20 @@ def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
 
 
 def delete_provider(draft: Draft, command: DeleteCloudProvider) -> AnyOutcome:
-    if machines := _machines_of(draft, command.name):
+    if machines := _list_provider_machines(draft, command.name):
         return conflict(f"cloud provider {command.name!r} has machines, delete them first: {', '.join(machines)}")
     if pools := sorted(pool.name for pool in draft.state.node_pools.values() if pool.provider == command.name):
         return conflict(f"cloud provider {command.name!r} has node pools, delete them first: {', '.join(pools)}")
-    if addresses := _list_addresses(draft, command.name):
+    if addresses := _format_floating_addresses(draft, command.name):
         return conflict(f"cloud provider {command.name!r} has floating addresses, delete them first: {addresses}")
     return rows.delete(draft, command)
 
 
-def _list_addresses(draft: Draft, provider: str) -> str:
+def _format_floating_addresses(draft: Draft, provider: str) -> str:
     return ", ".join(sorted(row.address for row in draft.state.addresses.values() if row.provider == provider))
 
 
-def _machines_of(draft: Draft, provider: str) -> list[str]:
+def _list_provider_machines(draft: Draft, provider: str) -> list[str]:
     machines = draft.state.cloud_machines.values()
     return sorted(
         machine.name
@@ -68,7 +68,10 @@ def _check_secret_exists(draft: Draft, provider: CloudProvider) -> Refusal | Non
     if not provider.secret:
         return None
     namespace, name = split(provider.secret)
-    if find_or_make_key(map_namespaces(draft.state, "secrets"), namespace or DEFAULT, name) in draft.state.secrets:
+    if (
+        find_or_make_key(make_namespace_lookup(draft.state, "secrets"), namespace or DEFAULT, name)
+        in draft.state.secrets
+    ):
         return None
     return invalid(f"secret: there is no secret {provider.secret!r}")
 
@@ -106,7 +109,7 @@ def report_machine(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
     leaves = machine.phase is MachinePhase.DELETING and command.phase is not MachinePhase.FAILED
     phase = machine.phase if leaves else command.phase
     if phase is MachinePhase.FAILED:
-        _revoke_token(draft, machine)
+        _revoke_join_token(draft, machine)
     _put(
         draft,
         replace(
@@ -128,7 +131,7 @@ def delete_machine(draft: Draft, command: DeleteCloudMachine) -> AnyOutcome:
     if machine.phase is MachinePhase.FAILED:
         draft.delete(CloudMachine, machine.name)
         return Done()
-    _revoke_token(draft, machine)
+    _revoke_join_token(draft, machine)
     if command.failed and draft.state.feature_level >= FINDINGS:
         machine = replace(machine, failure=command.reason)
     _put(
@@ -148,7 +151,7 @@ def forget_machine(draft: Draft, command: ForgetCloudMachine) -> AnyOutcome:
     machine = draft.state.cloud_machines.get(command.name)
     if machine is None or machine.operation != command.operation:
         return not_found("machine", command.name)
-    _revoke_token(draft, machine)
+    _revoke_join_token(draft, machine)
     draft.delete(CloudMachine, machine.name)
     draft.emit(EventType.CLOUD_MACHINE_DELETED, [f"cloud-machine/{machine.name}"], name=machine.name)
     return Done()
@@ -169,6 +172,6 @@ def _put(draft: Draft, machine: CloudMachine) -> None:
     draft.put(machine)
 
 
-def _revoke_token(draft: Draft, machine: CloudMachine) -> None:
+def _revoke_join_token(draft: Draft, machine: CloudMachine) -> None:
     if machine.joining is not None and machine.joining.token_id in draft.state.join_tokens:
         draft.delete(JoinToken, machine.joining.token_id)

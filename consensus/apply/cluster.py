@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from consensus.apply.draft import Draft
-from consensus.apply.git_commit import record_repair
+from consensus.apply.git_commit import resolve_failed_run_if_deployed
 from consensus.apply.stack_upgrade import derive_stack_states
 from consensus.commands import (
     FoundCluster,
@@ -68,8 +68,8 @@ def rotate_token_key(draft: Draft, command: RotateTokenKey) -> AnyOutcome:
 def rotate_member_key(draft: Draft, command: RotateMemberKey) -> AnyOutcome:
     if draft.state.cluster is None or draft.state.cluster.ca_key_sealed not in command.successors:
         return conflict("the key that encrypts secrets was replaced meanwhile")
-    for row in list(sealed.list_rows(draft.state)):
-        changed = sealed.reseal(row, command.successors)
+    for row in list(sealed.list_rows_with_encryption(draft.state)):
+        changed = sealed.replace_encrypted_values(row, command.successors)
         if isinstance(changed, Cluster):
             draft.put_cluster(changed)
         elif changed is not row:
@@ -126,7 +126,7 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
             derive_stack_states(draft)
         if cluster.feature_level < STACK_INTENT <= command.level:
             for stack in sorted(draft.state.list_terms(lookups.GIT_STACKS)):
-                record_repair(draft, stack)
+                resolve_failed_run_if_deployed(draft, stack)
     return Done()
 
 

@@ -13,7 +13,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ClusterImage, ImageVersion, image_id, tagged
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.image import digest_in, pinned
-from consensus.model.image_pin import images_of, named_images
+from consensus.model.image_pin import images_of, list_strategy_images
 from consensus.model.job import JobSpec
 from consensus.model.ownership import Person
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, not_found
@@ -34,7 +34,7 @@ def push(draft: Draft, command: PushImage) -> AnyOutcome:
         return _push_untagged(draft, command)
     origin = draft.origin
     if origin is not None and draft.state.feature_level >= OWNERS:
-        reason = owners.explain_guarded_image(draft.state, command.namespace, command.image)
+        reason = owners.explain_privileged_image(draft.state, command.namespace, command.image)
         pusher = Person(user_id=origin.user_id, key_id=origin.key_id)
         if reason and not owners.may_change_nodes(draft.state, pusher, draft.time_s):
             return Refusal(code=RefusalCode.DENIED, message=f"{reason}, so this needs permission nodes:update")
@@ -43,7 +43,7 @@ def push(draft: Draft, command: PushImage) -> AnyOutcome:
     if row is None:
         row = ClusterImage(id=key, namespace=command.namespace, name=tagged(command.image))
     new = replace(command.version, pushed_at_s=draft.time_s, replaced_at_s=0.0)
-    older = [_replaced(version, draft.time_s) for version in row.versions if version.digest != new.digest]
+    older = [_mark_replaced(version, draft.time_s) for version in row.versions if version.digest != new.digest]
     draft.put(replace(row, digest=new.digest, versions=[new, *older]))
     return Done()
 
@@ -58,19 +58,19 @@ def _push_untagged(draft: Draft, command: PushImage) -> AnyOutcome:
     return Done()
 
 
-def _replaced(version: ImageVersion, time_s: float) -> ImageVersion:
+def _mark_replaced(version: ImageVersion, time_s: float) -> ImageVersion:
     return version if version.replaced_at_s else replace(version, replaced_at_s=time_s)
 
 
-def remove_name(draft: Draft, command: RemoveImageName) -> AnyOutcome:
+def untag_image(draft: Draft, command: RemoveImageName) -> AnyOutcome:
     row = draft.state.cluster_images.get(image_id(command.namespace, command.image))
     if row is None or not row.digest:
         return not_found("image", tagged(command.image))
-    draft.put(replace(row, digest="", versions=[_replaced(version, draft.time_s) for version in row.versions]))
+    draft.put(replace(row, digest="", versions=[_mark_replaced(version, draft.time_s) for version in row.versions]))
     return Done()
 
 
-def report_holders(draft: Draft, command: ReportImageHolders) -> AnyOutcome:
+def record_nodes_holding_image(draft: Draft, command: ReportImageHolders) -> AnyOutcome:
     for each in command.holders:
         row = draft.state.cluster_images.get(each.id)
         if row is None:
@@ -87,7 +87,7 @@ def report_holders(draft: Draft, command: ReportImageHolders) -> AnyOutcome:
 def forget(draft: Draft, command: ForgetImages) -> AnyOutcome:
     """Prune image versions, rechecking that each is unused, because a deploy may have started using it."""
     rows = [row for key in command.digests if (row := draft.state.cluster_images.get(key)) is not None]
-    used = used_digests(draft.state, {row.namespace for row in rows})
+    used = list_used_digests(draft.state, {row.namespace for row in rows})
     for row in rows:
         unwanted = set(command.digests[row.id]) - {row.digest} - {digest for _, digest in used}
         left = [version for version in row.versions if version.digest not in unwanted]
@@ -98,7 +98,7 @@ def forget(draft: Draft, command: ForgetImages) -> AnyOutcome:
     return Done()
 
 
-def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[str, str]]:
+def list_used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[str, str]]:
     """Return (namespace, digest) for each image used by the apps, jobs, deploys and pipelines of `namespaces`."""
     specs: list[AppSpec | JobSpec] = [
         state.specs[key] for key in state.find(lookups.IN_NAMESPACE["specs"], *namespaces)
@@ -109,7 +109,7 @@ def used_digests(state: State, namespaces: Collection[str]) -> frozenset[tuple[s
     used |= {(stack, digest) for stack in namespaces for digest in list_retained_digests(state, stack)}
     for deployment in map(state.deployments.__getitem__, list_keys(state, "deployments", *namespaces)):
         if _may_start_containers(state, deployment):
-            used |= {(deployment.namespace, digest_in(image)) for image in _images_of_deployment(deployment)}
+            used |= {(deployment.namespace, digest_in(image)) for image in _list_deployment_images(deployment)}
     for pipeline in map(state.pipelines.__getitem__, list_keys(state, "pipelines", *namespaces)):
         used |= {(pipeline.namespace, digest_in(image)) for image in pipeline.spec.images}
     return frozenset((namespace, digest) for namespace, digest in used if digest)
@@ -123,12 +123,12 @@ def _may_start_containers(state: State, deployment: Deployment) -> bool:
     return app is not None and app.revision in deployment.new_revisions
 
 
-def _images_of_deployment(deployment: Deployment) -> Iterator[str]:
+def _list_deployment_images(deployment: Deployment) -> Iterator[str]:
     """Yield a deployment's images, including the images of its hooks.
 
     Until the deployment is executed, no app revision refers to these images.
     """
     yield pinned(deployment.image, deployment.image_digest)
-    yield from named_images(deployment.strategy)
+    yield from list_strategy_images(deployment.strategy)
     if deployment.change.spec is not None:
         yield from images_of(deployment.change.spec)

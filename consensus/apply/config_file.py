@@ -26,7 +26,7 @@ def create(draft: Draft, command: CreateConfigFile) -> AnyOutcome:
         draft, row, row.created_by, ConfigVersion, content=command.content, author_rights=command.author_rights
     )
     draft.put(row)
-    versions.emit(draft, EventType.CONFIG_FILE_CREATED, row)
+    versions.emit_version_event(draft, EventType.CONFIG_FILE_CREATED, row)
     return Done()
 
 
@@ -44,7 +44,7 @@ def update(draft: Draft, command: UpdateConfigFile) -> AnyOutcome:
         )
     if changed is not row:
         draft.put(changed)
-        versions.emit(draft, EventType.CONFIG_FILE_UPDATED, changed)
+        versions.emit_version_event(draft, EventType.CONFIG_FILE_UPDATED, changed)
     return Done()
 
 
@@ -54,6 +54,6 @@ def delete(draft: Draft, command: DeleteConfigFile) -> AnyOutcome:
         return not_found("config file", command.name)
     refusal = versions.check_unused(draft, row, "config file")
     if refusal is None:
-        versions.emit(draft, EventType.CONFIG_FILE_DELETED, row)
+        versions.emit_version_event(draft, EventType.CONFIG_FILE_DELETED, row)
         versions.forget(draft, row, ConfigVersion)
     return refusal or Done()

@@ -40,42 +40,42 @@ from consensus.model.copy_record import (
     Undo,
     copy_id,
     is_pooled,
-    legacy_name,
-    live_id,
-    unique_name,
+    live_copy_id,
+    make_legacy_engine_name,
+    make_unique_engine_name,
 )
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.backups.recovery import describe_missing_data
 from consensus.queries.backups.undo import may_expire
-from consensus.queries.stacks.operations import find_switch_conflict
+from consensus.queries.stacks.operations import find_data_replace_conflict
 from consensus.queries.volumes.copy_records import (
-    describe_kept,
+    describe_kept_copy,
     find_live_copy,
     is_lost_or_removed,
     is_member,
     list_kept_copies,
     list_live_copies,
-    records_copies,
+    tracks_volume_copies,
 )
 from consensus.queries.volumes.data_transfers import find_pending_transfer
-from consensus.queries.volumes.failover_losses import describe_losses, list_newer_copies, name_alert_subject
+from consensus.queries.volumes.failover_losses import describe_losses, list_newer_copies, make_failover_alert_subject
 from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_pool
 from consensus.store import lookups
 
 # -- live copies
 
 
-def allow_new_copy(draft: Draft, volume: str, node_id: str) -> None:
+def authorize_empty_copy(draft: Draft, volume: str, node_id: str) -> None:
     """Authorise the node to create an empty copy of the volume, once."""
-    if records_copies(draft.state):
-        line = draft.mint()
+    if tracks_volume_copies(draft.state):
+        line = draft.generate_id()
         pooled = can_have_pool(draft.state, node_id) and belongs_in_pool(draft.state, volume)
-        engine_name = unique_name(_cluster_id(draft), node_id, volume, line, pooled=pooled)
-        _put_live(draft, volume, node_id, engine_name, line, "new")
+        engine_name = make_unique_engine_name(_cluster_id(draft), node_id, volume, line, pooled=pooled)
+        _store_live_copy(draft, volume, node_id, engine_name, line, "new")
 
 
 def correct_pool_placement(draft: Draft, volume: str, node_id: str) -> None:
@@ -87,30 +87,32 @@ def correct_pool_placement(draft: Draft, volume: str, node_id: str) -> None:
     # An adoption or a data transfer refers to the copy by its lineage, so that copy must not be replaced.
     is_tied = volume in state.volume_adoptions or find_pending_transfer(state, volume) is not None
     if not is_tied and can_have_pool(state, node_id) and belongs_in_pool(state, volume):
-        allow_new_copy(draft, volume, node_id)
+        authorize_empty_copy(draft, volume, node_id)
 
 
-def make_live(
+def record_live_copy(
     draft: Draft, volume: str, node_id: str, engine_name: str, *, line: str, load: DumpLoad | None = None
 ) -> None:
     """Record that an existing copy is the volume's data on the node."""
     _forget_unused(draft, copy_id(engine_name))
-    _put_live(draft, volume, node_id, engine_name, line, "present", load)
+    _store_live_copy(draft, volume, node_id, engine_name, line, "present", load)
 
 
-def expect_legacy(draft: Draft, volume: str, node_id: str) -> None:
+def record_legacy_copy_missing(draft: Draft, volume: str, node_id: str) -> None:
     """Record that the volume's data from before feature level 4, when copies were not tracked, is missing on the
     node.
     """
-    _put_live(draft, volume, node_id, legacy_name(_cluster_id(draft), node_id, volume), "", "missing")
+    _store_live_copy(
+        draft, volume, node_id, make_legacy_engine_name(_cluster_id(draft), node_id, volume), "", "missing"
+    )
 
 
-def disown(draft: Draft, copy: LiveCopy) -> None:
+def detach_live_copy(draft: Draft, copy: LiveCopy) -> None:
     """Detach a live copy from its engine volume, and mark it as missing."""
-    _put_live(draft, copy.volume, copy.node_id, "", copy.line, "missing")
+    _store_live_copy(draft, copy.volume, copy.node_id, "", copy.line, "missing")
 
 
-def retire(
+def demote_live_to_kept(
     draft: Draft,
     volume: Volume,
     node_id: str,
@@ -129,7 +131,7 @@ def retire(
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
         if undo is not None and is_lost_or_removed(draft.state, node_id):
             undo = replace(undo, expires=False)
-        _keep(draft, node_id, found, undo, base)
+        _create_kept_copy(draft, node_id, found, undo, base)
 
 
 def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
@@ -169,7 +171,7 @@ def delete_data(draft: Draft, volume: Volume) -> None:
     resolve_restore_alert(draft, volume.name)
     for copy in list_live_copies(draft.state, volume.name):
         if copy.status == "missing" or is_lost_or_removed(draft.state, copy.node_id):
-            retire(draft, volume, copy.node_id, "deleted")
+            demote_live_to_kept(draft, volume, copy.node_id, "deleted")
         else:
             discard(draft, volume, copy)
 
@@ -178,11 +180,15 @@ def renew(draft: Draft, command: RenewCopy) -> AnyOutcome:
     copy = find_live_copy(draft.state, command.volume, command.node_id)
     if copy is None or copy.engine_name != command.engine_name:
         return conflict(f"volume {command.volume!r} has got other data meanwhile")
-    if command.load is not None and (claim := find_switch_conflict(draft.state, Step.VOLUME_RESTORE, copy.volume)):
+    if command.load is not None and (
+        claim := find_data_replace_conflict(draft.state, Step.VOLUME_RESTORE, copy.volume)
+    ):
         return conflict(claim.explain_refusal())
     if command.load is not None and draft.state.feature_level >= OPERATIONS and not is_pooled(copy.engine_name):
-        backup.interrupt(draft, copy.volume, f"the restore of dump {command.load.backup} has interrupted it")
-    draft.put(replace(copy, line=draft.mint(), load=command.load or copy.load))
+        backup.fail_running_file_backups(
+            draft, copy.volume, f"the restore of dump {command.load.backup} has interrupted it"
+        )
+    draft.put(replace(copy, line=draft.generate_id(), load=command.load or copy.load))
     return Done()
 
 
@@ -192,7 +198,7 @@ def report_reversion(draft: Draft, command: ReportReversion) -> AnyOutcome:
         return not_found("node", node_id)
     copies = [copy for _, copy in sorted(draft.state.live_copies.items()) if copy.node_id == node_id]
     for copy in copies:
-        draft.put(replace(copy, line=draft.mint()))
+        draft.put(replace(copy, line=draft.generate_id()))
     for _, group in sorted(draft.state.volume_groups.items()):
         # The recorded lag and freshness of the node's mirrors do not hold for its reverted data.
         bounds = {each: lag_s for each, lag_s in group.lag_bounds.items() if each != node_id}
@@ -205,9 +211,9 @@ def report_reversion(draft: Draft, command: ReportReversion) -> AnyOutcome:
             f". Its volumes ({', '.join(names[:5])}{', …' * (len(names) > 5)}) may lack their last writes; their last"
             " backups from before are kept, and `hivemind volume kept ls` lists the newer data of their copies"
         )
-    message += f". `hivemind alert ack {AlertKind.DISK_REVERTED.id_of(node_id)}` ends this alert"
+    message += f". `hivemind alert ack {AlertKind.DISK_REVERTED.get_lifecycle_id(node_id)}` ends this alert"
     severity = Severity.CRITICAL if names else Severity.WARNING
-    alert.raise_kind(draft, AlertKind.DISK_REVERTED, node_id, severity, f"node/{node_id}", message)
+    alert.raise_alert_of_kind(draft, AlertKind.DISK_REVERTED, node_id, severity, f"node/{node_id}", message)
     return Done()
 
 
@@ -223,17 +229,17 @@ def forget_cluster(draft: Draft, former_id: str) -> None:
     for key in sorted((*state.kept_copies, *state.discarded_copies)):
         _forget_unused(draft, key)
     for _, copy in sorted(state.live_copies.items()):
-        disown(draft, copy)
+        detach_live_copy(draft, copy)
     for name, volume in sorted(state.volumes.items()):
         if (
             volume.type == "local"
             and volume.node_id is not None
             and find_live_copy(state, name, volume.node_id) is None
         ):
-            _put_live(draft, name, volume.node_id, "", "", "missing")
+            _store_live_copy(draft, name, volume.node_id, "", "", "missing")
 
 
-def _put_live(
+def _store_live_copy(
     draft: Draft,
     volume: str,
     node_id: str,
@@ -243,7 +249,7 @@ def _put_live(
     load: DumpLoad | None = None,
 ) -> None:
     before = find_live_copy(draft.state, volume, node_id)
-    key = live_id(volume, node_id)
+    key = live_copy_id(volume, node_id)
     draft.put(
         LiveCopy(id=key, volume=volume, node_id=node_id, engine_name=engine_name, line=line, status=status, load=load)
     )
@@ -277,7 +283,7 @@ def delete_kept(draft: Draft, command: DeleteKeptCopy) -> AnyOutcome:
     return Done()
 
 
-def expire(draft: Draft, command: ExpireKeptCopy) -> AnyOutcome:
+def expire_kept_copy(draft: Draft, command: ExpireKeptCopy) -> AnyOutcome:
     copy = draft.state.kept_copies.get(command.copy_id)
     if copy is None or not may_expire(draft.state, copy):
         return conflict(f"kept copy {command.copy_id} is gone, or is needed again")
@@ -297,7 +303,7 @@ def keep_for_undo(draft: Draft, command: KeepForUndo) -> AnyOutcome:
         volume=volume.name, namespace=volume.namespace, engine_name=command.engine_name, reason="replaced"
     )
     order = Undo(cause=command.cause, index=draft.index, is_sync=command.is_sync, is_partial=command.is_partial)
-    _keep(draft, command.node_id, found, order)
+    _create_kept_copy(draft, command.node_id, found, order)
     return Done()
 
 
@@ -308,7 +314,7 @@ def hold(draft: Draft, copy: KeptCopy) -> None:
 
 
 def _discard_kept(draft: Draft, copy: KeptCopy) -> None:
-    emit(draft, EventType.KEPT_COPY_DELETED, copy)
+    emit_kept_copy_event(draft, EventType.KEPT_COPY_DELETED, copy)
     _forget_unused(draft, copy.id)
     draft.put(
         DiscardedCopy(
@@ -317,7 +323,7 @@ def _discard_kept(draft: Draft, copy: KeptCopy) -> None:
     )
 
 
-def _keep(
+def _create_kept_copy(
     draft: Draft, node_id: str, found: FoundCopy, undo: Undo | None = None, base: FailoverBase | None = None
 ) -> KeptCopy:
     copy = KeptCopy(
@@ -335,7 +341,7 @@ def _keep(
         base=base,
     )
     draft.put(copy)
-    emit(draft, EventType.KEPT_COPY_CREATED, copy)
+    emit_kept_copy_event(draft, EventType.KEPT_COPY_CREATED, copy)
     return copy
 
 
@@ -345,14 +351,14 @@ def _forget_unused(draft: Draft, key: str) -> None:
         draft.delete(DiscardedCopy, key)
     copy = draft.state.kept_copies.get(key)
     if copy is not None:
-        alert.resolve_kind(draft, AlertKind.COPY_KEPT, key)
+        alert.resolve_alert_of_kind(draft, AlertKind.COPY_KEPT, key)
         draft.delete(KeptCopy, key)
         if copy.comparison is not None:
             _update_failover_alert(draft, copy.namespace)
         _update_missing_alert(draft, copy.volume)
 
 
-def emit(draft: Draft, event_type: EventType, copy: KeptCopy, **data: str) -> None:
+def emit_kept_copy_event(draft: Draft, event_type: EventType, copy: KeptCopy, **data: str) -> None:
     resources = [f"kept-copy/{copy.id}", f"volume/{copy.volume}", f"node/{copy.node_id}"]
     about = {"id": copy.id, "volume": short(copy.volume), "node_id": copy.node_id, "reason": copy.reason}
     draft.emit(event_type, resources, **about, **data)
@@ -372,9 +378,9 @@ def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
     for name in command.present:
         copy = find_live_copy(draft.state, name.volume, node_id)
         if copy is not None and copy.engine_name == name.engine_name:
-            make_live(draft, copy.volume, node_id, copy.engine_name, line=copy.line, load=copy.load)
+            record_live_copy(draft, copy.volume, node_id, copy.engine_name, line=copy.line, load=copy.load)
     for name in command.absent:
-        _record_absent(draft, node_id, name)
+        _record_absent_copy(draft, node_id, name)
     state = draft.state
     for found in command.found:
         copies = (state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, found.engine_name))
@@ -383,15 +389,15 @@ def report(draft: Draft, command: ReportCopies) -> AnyOutcome:
     return Done()
 
 
-def _record_absent(draft: Draft, node_id: str, name: CopyName) -> None:
+def _record_absent_copy(draft: Draft, node_id: str, name: CopyName) -> None:
     state, key = draft.state, copy_id(name.engine_name)
     live, kept = find_live_copy(state, name.volume, node_id), state.kept_copies.get(key)
     if live is not None and live.engine_name == name.engine_name and live.status == "present":
-        _put_live(draft, live.volume, node_id, live.engine_name, live.line, "missing", live.load)
+        _store_live_copy(draft, live.volume, node_id, live.engine_name, live.line, "missing", live.load)
     unused = kept or state.discarded_copies.get(key)
     if unused is not None and unused.node_id == node_id:
         if kept is not None:
-            emit(draft, EventType.KEPT_COPY_LOST, kept)
+            emit_kept_copy_event(draft, EventType.KEPT_COPY_LOST, kept)
         _forget_unused(draft, key)
 
 
@@ -405,15 +411,17 @@ def _record_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
         if order.node_id == node_id and not order.moved:
             return  # A user has deleted the copy since the node's scan.
         draft.delete(DiscardedCopy, key)
-    copy = replace(copy or _keep(draft, node_id, found), node_id=node_id, found=True, size=found.size)
+    copy = replace(copy or _create_kept_copy(draft, node_id, found), node_id=node_id, found=True, size=found.size)
     draft.put(copy)
     if not copy.expires and copy.base is None:
         severity = Severity.CRITICAL if copy.reason == "newer" else Severity.WARNING
-        alert.raise_kind(draft, AlertKind.COPY_KEPT, key, severity, f"kept-copy/{key}", describe_kept(copy))
+        alert.raise_alert_of_kind(
+            draft, AlertKind.COPY_KEPT, key, severity, f"kept-copy/{key}", describe_kept_copy(copy)
+        )
     _update_missing_alert(draft, copy.volume)
 
 
-def report_comparisons(draft: Draft, command: ReportComparisons) -> AnyOutcome:
+def record_failover_comparisons(draft: Draft, command: ReportComparisons) -> AnyOutcome:
     namespaces = set()
     for key, comparison in sorted(command.comparisons.items()):
         copy = draft.state.kept_copies.get(key)
@@ -421,7 +429,7 @@ def report_comparisons(draft: Draft, command: ReportComparisons) -> AnyOutcome:
             continue
         if copy.comparison is None and comparison.may_be_newer:
             # An acknowledged alert about an earlier failover must not hide this one.
-            alert.resolve_kind(draft, AlertKind.COPY_KEPT, name_alert_subject(copy.namespace))
+            alert.resolve_alert_of_kind(draft, AlertKind.COPY_KEPT, make_failover_alert_subject(copy.namespace))
         draft.put(replace(copy, comparison=comparison))
         namespaces.add(copy.namespace)
     for namespace in sorted(namespaces):
@@ -433,29 +441,29 @@ def report_comparisons(draft: Draft, command: ReportComparisons) -> AnyOutcome:
 
 
 def _update_failover_alert(draft: Draft, namespace: str) -> None:
-    kind, subject = AlertKind.COPY_KEPT, name_alert_subject(namespace)
+    kind, subject = AlertKind.COPY_KEPT, make_failover_alert_subject(namespace)
     if not (copies := list_newer_copies(draft.state, namespace)):
-        alert.resolve_kind(draft, kind, subject)
+        alert.resolve_alert_of_kind(draft, kind, subject)
         return
     resource = f"kept-copy/{copies[0].id}"
-    alert.raise_kind(draft, kind, subject, Severity.WARNING, resource, describe_losses(copies))
+    alert.raise_alert_of_kind(draft, kind, subject, Severity.WARNING, resource, describe_losses(copies))
     # The resource decides who may see the alert, so it must be a copy that still exists.
-    draft.put(replace(draft.state.alerts[kind.id_of(subject)], resource=resource))
+    draft.put(replace(draft.state.alerts[kind.get_lifecycle_id(subject)], resource=resource))
 
 
 def _update_missing_alert(draft: Draft, name: str) -> None:
     volume = draft.state.volumes.get(name)
     missing = [copy.node_id for copy in list_live_copies(draft.state, name) if copy.status == "missing"]
     if volume is None or not missing:
-        alert.resolve_kind(draft, AlertKind.VOLUME_MISSING, name)
+        alert.resolve_alert_of_kind(draft, AlertKind.VOLUME_MISSING, name)
         return
-    message = describe_missing(draft.state, volume, volume.node_id if volume.node_id in missing else missing[0])
-    alert.raise_kind(draft, AlertKind.VOLUME_MISSING, name, Severity.CRITICAL, f"volume/{name}", message)
+    message = describe_missing_data(draft.state, volume, volume.node_id if volume.node_id in missing else missing[0])
+    alert.raise_alert_of_kind(draft, AlertKind.VOLUME_MISSING, name, Severity.CRITICAL, f"volume/{name}", message)
 
 
 def raise_restore_alert(draft: Draft, volume: str, message: str) -> None:
-    alert.raise_kind(draft, AlertKind.RESTORE_FAILED, volume, Severity.CRITICAL, f"volume/{volume}", message)
+    alert.raise_alert_of_kind(draft, AlertKind.RESTORE_FAILED, volume, Severity.CRITICAL, f"volume/{volume}", message)
 
 
 def resolve_restore_alert(draft: Draft, volume: str) -> None:
-    alert.resolve_kind(draft, AlertKind.RESTORE_FAILED, volume)
+    alert.resolve_alert_of_kind(draft, AlertKind.RESTORE_FAILED, volume)

@@ -17,7 +17,7 @@ from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
 from consensus.queries.apps import data_uses
-from consensus.queries.apps.new_versions import takes_newest
+from consensus.queries.apps.new_versions import follows_newest_version
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
@@ -37,7 +37,7 @@ def check_secrets_and_configs(draft: Draft, spec: WorkloadSpec) -> Refusal | Non
     return None
 
 
-def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -> dict[str, int]:
+def find_newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -> dict[str, int]:
     """Return the newest version of each secret and config file that `spec` mounts without naming a version.
 
     Keys look like ``secrets/db-password``. Mounts with `on_change` set to none are included only if `by_user` is true.
@@ -46,14 +46,14 @@ def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -
         f"{table}/{mount.name}": getattr(state, table)[mount.name].version
         for table in _RESOURCE_TYPES
         for mount in data_uses.list_data_mounts(spec, table)
-        if takes_newest(state, table, mount) and (by_user or mount.on_change != "none")
+        if follows_newest_version(state, table, mount) and (by_user or mount.on_change != "none")
     }
 
 
-def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user: bool = True) -> W:
+def pin_versions(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user: bool = True) -> W:
     """Return `spec` with its secrets and config files pinned to `versions`.
 
-    `versions` comes from `newest_versions`. Existing pins stay unless `renew` is true.
+    `versions` comes from `find_newest_versions`. Existing pins stay unless `renew` is true.
     """
 
     def pin(table: str, mount: DataMount) -> DataMount:
@@ -66,7 +66,7 @@ def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user
     return data_uses.map_data_mounts(spec, pin) if versions else spec
 
 
-def without_live_pins(spec: W) -> W:
+def unpin_live_updated_mounts(spec: W) -> W:
     """Return `spec` without the pins of mounts that are updated in running containers.
 
     A change of those versions does not require new replicas.

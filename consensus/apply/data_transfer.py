@@ -12,7 +12,7 @@ from consensus.apply import copy_record, volume_group
 from consensus.apply.deployment import advance
 from consensus.apply.draft import Draft
 from consensus.apply.task import retire
-from consensus.apply.volume import bind_empty
+from consensus.apply.volume import bind_as_empty_volume
 from consensus.commands import AdvanceDeployment, FinishDataTransfer
 from consensus.log.features import DATA_TRANSFERS
 from consensus.model.data_transfer import DataTransfer, TransferredPath
@@ -23,19 +23,19 @@ from consensus.model.wait import AwaitsWriter
 from consensus.outcomes import AnyOutcome, Done
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, is_member
 from consensus.queries.volumes.data_transfers import (
-    explain_no_copy,
-    explain_no_filling,
+    explain_unfillable_volume,
+    explain_unsavable_files,
     find_stored_source,
-    list_covering_mounts,
     list_mounted_paths,
+    list_mounts_hiding_files,
+    list_readded_mounts,
     list_replicas_with_containers,
-    list_returning_mounts,
 )
 
 _ADVANCING_STATUSES = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
-def track(draft: Draft) -> None:
+def start_and_update_transfers(draft: Draft) -> None:
     """Start data transfers for the deployments that a log entry started, and update the existing transfers.
 
     This runs once per entry, because a deploy stores its source after starting its deployments. No single command can
@@ -72,7 +72,7 @@ def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
         # Restart the deployment's deadline, as after the removal of an old replica.
         draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
     # Delete the record if no successor is placed yet, because it may be waiting for the old container's removal.
-    if not row.only_keeps and any(task.node_id is not None for task in _list_successors(draft, row)):
+    if not row.only_saves_retained_copies and any(task.node_id is not None for task in _list_successors(draft, row)):
         draft.put(replace(row, status="copied"))
     else:
         draft.delete(DataTransfer, row.task_id)
@@ -88,12 +88,12 @@ def _begin(draft: Draft, deployment: Deployment) -> None:
     for task in list_replicas_with_containers(state, app):
         assert task.node_id is not None
         before = state.specs[task.app, task.revision]
-        added = list_covering_mounts(source, before, spec)
+        added = list_mounts_hiding_files(source, before, spec)
         paths = []
-        for mount in (*added, *(each for each in list_returning_mounts(state, before, spec) if each not in added)):
-            if explain_no_copy(state, task, mount):
+        for mount in (*added, *(each for each in list_readded_mounts(state, before, spec) if each not in added)):
+            if explain_unsavable_files(state, task, mount):
                 continue
-            if mount in added and not explain_no_filling(state, app, spec, mount):
+            if mount in added and not explain_unfillable_volume(state, app, spec, mount):
                 paths.append(_prepare_volume(draft, task, task.node_id, mount))
             else:
                 paths.append(TransferredPath(normalize_path(mount.mount_path), mount.name, None))
@@ -114,12 +114,12 @@ def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) 
     """Give a new volume an empty copy on the node, which also makes the scheduler place the successor there."""
     volume = draft.state.volumes[mount.name]
     if volume.node_id is None:
-        bind_empty(draft, volume, task)
+        bind_as_empty_volume(draft, volume, task)
     elif (copy := find_live_copy(draft.state, volume.name, node_id)) is not None and copy.status != "new":
         # Start from an empty copy again: the successor of a reverted transfer may have written to this one.
         volume_group.leave_group(draft, volume.name)
-        copy_record.retire(draft, volume, node_id, "replaced")
-        copy_record.allow_new_copy(draft, volume.name, node_id)
+        copy_record.demote_live_to_kept(draft, volume, node_id, "replaced")
+        copy_record.authorize_empty_copy(draft, volume.name, node_id)
     copy = find_live_copy(draft.state, volume.name, node_id)
     assert copy is not None
     return TransferredPath(normalize_path(mount.mount_path), volume.name, copy.line)
@@ -136,16 +136,16 @@ def _update_transfer(draft: Draft, row: DataTransfer) -> None:
             draft.delete(DataTransfer, row.task_id)
     elif row.status == "reverted":
         return
-    elif row.only_keeps:
+    elif row.only_saves_retained_copies:
         # The rollout runs as usual, since no successor depends on the files.
         if task.wanted and status not in _ADVANCING_STATUSES:
             draft.delete(DataTransfer, row.task_id)
     elif status in _ADVANCING_STATUSES:
-        if task.wanted and _is_awaited(draft, row):
+        if task.wanted and _is_successor_waiting(draft, row):
             retire(draft, task)
     elif task.wanted or status is DeploymentStatus.ROLLING_BACK:
         draft.put(replace(row, status="reverted"))
-        _revive(draft, task)
+        _restart_retired_replica(draft, task)
         if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK:
             # Remove the successors now, or they would start with empty volumes before the leader removes them.
             for successor in _list_successors(draft, row):
@@ -160,7 +160,7 @@ def _list_successors(draft: Draft, row: DataTransfer) -> list[Task]:
     return [task for task in draft.state.list_app_tasks(row.app) if task.wanted and task.revision in revisions]
 
 
-def _is_awaited(draft: Draft, row: DataTransfer) -> bool:
+def _is_successor_waiting(draft: Draft, row: DataTransfer) -> bool:
     """Return whether a new container has its image and waits only for the transferred files.
 
     The container may also belong to a hook or a migration.
@@ -169,7 +169,7 @@ def _is_awaited(draft: Draft, row: DataTransfer) -> bool:
     return any(task.wanted and task.waits_for == AwaitsWriter(row.task_id) for task in users)
 
 
-def _revive(draft: Draft, task: Task) -> None:
+def _restart_retired_replica(draft: Draft, task: Task) -> None:
     """Restart a retired replica, removing any replacement that was meanwhile created without its files."""
     if task.wanted:
         return

@@ -18,7 +18,7 @@ from consensus.commands import (
     UnconfirmWalStream,
 )
 from consensus.log.features import OBSERVED_DATABASES, RECORDED_DATA_IMAGES
-from consensus.model.added_database import IMAGE_LABEL, find_added_volume
+from consensus.model.added_database import IMAGE_LABEL, find_added_database_volume
 from consensus.model.alert import AlertKind
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -28,18 +28,18 @@ from consensus.queries.backups.restores import is_swapping
 from consensus.queries.stacks.stack_deploys import is_down
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import (
+    find_current_data_facts,
     find_data_group,
-    find_present_data,
     find_server_task,
-    find_stream,
+    find_wal_stream,
     list_volume_databases,
-    may_commit_alone,
-    may_confirm,
+    may_commit_unreplicated,
+    may_confirm_wal_stream,
 )
 from consensus.queries.volumes.volume_groups import count_pool_hosts, make_database_policy
 
 
-def protect_volumes(draft: Draft, spec: AppSpec) -> None:
+def set_default_volume_policies(draft: Draft, spec: AppSpec) -> None:
     """Give a database's volumes a default policy, if they have none.
 
     The policy puts the volumes in the storage pool, and adds a mirror (a copy on another node) if automatic failover to
@@ -69,46 +69,46 @@ def report(draft: Draft, command: ReportDatabase) -> AnyOutcome:
     return Done()
 
 
-def report_archives(draft: Draft, command: ReportArchives) -> AnyOutcome:
+def record_late_archives(draft: Draft, command: ReportArchives) -> AnyOutcome:
     if (database := draft.state.databases.get(command.app)) is None:
         return not_found("database", command.app)
     draft.put(replace(database, late_archives=command.late))
     return Done()
 
 
-def forget(draft: Draft, command: ForgetDatabase) -> AnyOutcome:
+def delete_former_database(draft: Draft, command: ForgetDatabase) -> AnyOutcome:
     app = draft.state.apps.get(command.app)
     if app is not None and app.spec.database is not None:
         return conflict(f"app {command.app!r} is a database again")
-    forget_app(draft, command.app)
+    delete_database_record(draft, command.app)
     return Done()
 
 
-def record_image(draft: Draft, app: App) -> None:
+def label_volume_with_image(draft: Draft, app: App) -> None:
     """Label a database's volume with the server image that its data needs, before the server is deleted.
 
     This applies only to a database that was added to a stack.
     """
-    state, key = draft.state, find_added_volume(app.spec)
+    state, key = draft.state, find_added_database_volume(app.spec)
     if state.feature_level < RECORDED_DATA_IMAGES or key is None or (volume := state.volumes.get(key)) is None:
         return
     known = state.databases.get(app.name)
     # A server that has never opened the data may have the wrong image for it.
-    if (known is not None and find_present_data(state, known) is not None) or not is_down(state, app):
+    if (known is not None and find_current_data_facts(state, known) is not None) or not is_down(state, app):
         draft.put(replace(volume, labels={**volume.labels, IMAGE_LABEL: app.spec.image}))
 
 
-def forget_app(draft: Draft, name: str) -> None:
+def delete_database_record(draft: Draft, name: str) -> None:
     """Delete the row and the alerts of an app that is deleted, or is no longer a database."""
     if name in draft.state.databases:
         _resolve_alerts(draft, name)
         draft.delete(Database, name)
 
 
-def forget_volume(draft: Draft, volume: str) -> None:
+def reset_for_deleted_volume(draft: Draft, volume: str) -> None:
     """Reset the database records that describe the data of a deleted volume."""
     for database in list_volume_databases(draft.state, volume):
-        forget_app(draft, database.app)
+        delete_database_record(draft, database.app)
         if draft.state.apps[database.app].spec.database is not None:
             # An upgrade that waits for a restore applies to the restored data.
             is_queued = database.upgrade is not None and database.upgrade.waits == "check"
@@ -123,10 +123,10 @@ def _resolve_alerts(draft: Draft, name: str) -> None:
         AlertKind.ARCHIVE_LATE,
         AlertKind.ARCHIVE_GAP,
     ):
-        alert.resolve_kind(draft, kind, name)
+        alert.resolve_alert_of_kind(draft, kind, name)
 
 
-def _require_writer(draft: Draft, app: str, writer: str) -> Database | Refusal:
+def _find_database_for_writer(draft: Draft, app: str, writer: str) -> Database | Refusal:
     database = draft.state.databases.get(app)
     if database is None or database.data is None:
         return not_found("database", app)
@@ -138,14 +138,14 @@ def _require_writer(draft: Draft, app: str, writer: str) -> Database | Refusal:
 
 
 def open_stream(draft: Draft, command: OpenWalStream) -> AnyOutcome:
-    database = _require_writer(draft, command.app, command.writer)
+    database = _find_database_for_writer(draft, command.app, command.writer)
     if isinstance(database, Refusal):
         return database
     group, stream = find_data_group(draft.state, database), None
     if command.node_id:
         if group is None or command.node_id not in group.mirror_ids:
             return conflict(f"node {command.node_id!r} is no longer to have a copy")
-        stream = WalStream(id=draft.mint(), node_id=command.node_id, group=group.id, epoch=group.epoch)
+        stream = WalStream(id=draft.generate_id(), node_id=command.node_id, group=group.id, epoch=group.epoch)
         if draft.state.feature_level >= OBSERVED_DATABASES:
             # Tie the stream to its server's task, so that a late command of a stopped server does not count for the
             # next one.
@@ -155,8 +155,8 @@ def open_stream(draft: Draft, command: OpenWalStream) -> AnyOutcome:
     return Done()
 
 
-def unconfirm_stream(draft: Draft, command: UnconfirmWalStream) -> AnyOutcome:
-    database = _require_writer(draft, command.app, command.writer)
+def unconfirm_wal_stream(draft: Draft, command: UnconfirmWalStream) -> AnyOutcome:
+    database = _find_database_for_writer(draft, command.app, command.writer)
     if isinstance(database, Refusal):
         return database
     if database.stream is not None:
@@ -164,15 +164,15 @@ def unconfirm_stream(draft: Draft, command: UnconfirmWalStream) -> AnyOutcome:
     return Done()
 
 
-def confirm_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
+def confirm_wal_stream(draft: Draft, command: ConfirmWalStream) -> AnyOutcome:
     database = draft.state.databases.get(command.app)
-    stream = None if database is None else find_stream(draft.state, database)
+    stream = None if database is None else find_wal_stream(draft.state, database)
     if database is None or stream is None or stream.id != command.stream:
         return conflict("the stream has ended meanwhile")
-    if any(may_commit_alone(draft.state, database, task) for task in draft.state.list_app_tasks(database.app)):
+    if any(may_commit_unreplicated(draft.state, database, task) for task in draft.state.list_app_tasks(database.app)):
         return conflict("a replica without `database` may commit without the stream")
-    if not may_confirm(draft.state, database):
+    if not may_confirm_wal_stream(draft.state, database):
         return conflict("another replica, whose settings were not checked, may commit without the stream")
     draft.put(replace(database, stream=replace(stream, is_confirmed=True)))
-    alert.resolve_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
+    alert.resolve_alert_of_kind(draft, AlertKind.COMMITS_UNCONFIRMED, database.app)
     return Done()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.apply import app as apps
 from consensus.apply import legacy_conflicts, rollout, volume_data
 from consensus.apply.draft import Draft
-from consensus.apply.security_policy import refused_images
+from consensus.apply.security_policy import check_image_policies
 from consensus.commands import (
     AbortMajorUpgrade,
     BeginMajorUpgrade,
@@ -31,15 +31,15 @@ from consensus.model.event import EventType
 from consensus.model.namespace import format_for_command, short
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.apps.followed_apps import has_followers
+from consensus.queries.apps.followed_apps import has_restart_dependents
 from consensus.queries.backups.undo import describe_retention
-from consensus.queries.nodes.resumption import explain_no_restart
+from consensus.queries.nodes.resumption import explain_restart_blocker
 from consensus.queries.stacks.operations import explain_upgrade_refusal, find_upgrade_conflict
-from consensus.queries.stacks.waits import describe_awaited_by_upgrade
+from consensus.queries.stacks.waits import describe_upgrade_blocker
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, list_kept_copies
 from consensus.queries.volumes.databases import (
     apply_server_image,
-    find_present_data,
+    find_current_data_facts,
     list_volume_databases,
     read_server_image,
 )
@@ -55,13 +55,15 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
     database = draft.state.databases.get(command.app)
     if database is None or database.data is None or database.data.volume != command.volume:
         return conflict(f"app {command.app!r} is no longer a database with that volume")
-    if upgrading := legacy_conflicts.explain_upgrading(draft.state, command.app):
+    if upgrading := legacy_conflicts.explain_upgrade_conflict(draft.state, command.app):
         return conflict(upgrading)
-    if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.volume):
+    if refusal := volume_data.check_no_other_operation(draft, Step.UNDO, command.volume):
         return refusal
     order = Undo(cause=command.cause, index=draft.index)
     refusal = _switch_image(draft, database, command.image, command.cause)
-    refusal = refusal or volume_data.replace_in_use(draft, command.volume, command.node_id, command.engine_name, order)
+    refusal = refusal or volume_data.replace_data_and_restart(
+        draft, command.volume, command.node_id, command.engine_name, order
+    )
     if refusal is None:
         _restart_dependents(draft, database)
     return refusal or Done()
@@ -71,11 +73,11 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
     """Undo the last replacement of a volume's data. A database also gets back the image that it had before the
     replacement.
     """
-    if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.name):
+    if refusal := volume_data.check_no_other_operation(draft, Step.UNDO, command.name):
         return refusal
     databases = list_volume_databases(draft.state, command.name)
     for database in databases:
-        if upgrading := legacy_conflicts.explain_upgrading(draft.state, database.app):
+        if upgrading := legacy_conflicts.explain_upgrade_conflict(draft.state, database.app):
             return conflict(upgrading)
         if refusal := _switch_image(draft, database, database.earlier_images.get(command.copy_id), "an undo"):
             return refusal
@@ -90,7 +92,7 @@ def _restart_dependents(draft: Draft, database: Database) -> None:
 
     This affects the apps that have `restart` in `depends_on`.
     """
-    if draft.state.feature_level >= REHEARSED_UPGRADES and has_followers(draft.state, database.app):
+    if draft.state.feature_level >= REHEARSED_UPGRADES and has_restart_dependents(draft.state, database.app):
         apps.restart(draft, RestartApp(database.app))
 
 
@@ -98,7 +100,7 @@ def _switch_image(draft: Draft, database: Database, image: ServerImage | None, c
     """Switch the app to `image`, if given, just before its data is replaced, and record the old data's image."""
     if image is None or database.data is None:
         return None
-    if refusal := _end_rollout(draft, database.app):
+    if refusal := _end_monitored_rollout(draft, database.app):
         return refusal
     state, volume = draft.state, database.data.volume
     app, live = state.apps[database.app], find_live_copy(state, volume, state.volumes[volume].node_id)
@@ -114,7 +116,7 @@ def _switch_image(draft: Draft, database: Database, image: ServerImage | None, c
     return None
 
 
-def _end_rollout(draft: Draft, name: str) -> Refusal | None:
+def _end_monitored_rollout(draft: Draft, name: str) -> Refusal | None:
     """End a deployment that is only being monitored, since its rollback would restore an incompatible image.
 
     Return a refusal if the deployment is still rolling out.
@@ -126,7 +128,7 @@ def _end_rollout(draft: Draft, name: str) -> Refusal | None:
     if not rollout.is_only_monitoring(draft.state, deployment):
         return conflict(f"deployment {app.rollout!r} of app {name!r} goes on; wait for it or roll it back")
     ended = rollout.finish(draft, app, deployment, DeploymentStatus.COMPLETED, "its watch ended early")
-    rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, ended)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, ended)
     return None
 
 
@@ -135,23 +137,23 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     database = state.databases.get(command.app)
     if database is None or state.apps[command.app].spec.database is None:
         return not_found("database", command.app)
-    if upgrading := explain_upgrade_refusal(state, command.app) or legacy_conflicts.explain_upgrading(
+    if upgrading := explain_upgrade_refusal(state, command.app) or legacy_conflicts.explain_upgrade_conflict(
         state, command.app
     ):
         return conflict(upgrading)
     if database.upgrade is not None and database.upgrade.is_active:
         cancel = f"hivemind database upgrade {format_for_command(command.app, database.namespace)} --cancel"
         return conflict(f"an upgrade of database {name} is already waiting for its turn: `{cancel}` cancels it")
-    if (data := find_present_data(state, database)) is None:
+    if (data := find_current_data_facts(state, database)) is None:
         return conflict(f"database {name!r} has not run with its present data yet: start it first")
     if not is_in_pool(state, data.volume):
         return conflict(f"an upgrade works on a snapshot, and volume {short(data.volume)!r} is not in the storage pool")
-    if not command.is_trial and (problem := _explain_no_restart(state, data.volume)):
+    if not command.is_trial and (problem := _explain_restart_blocker(state, data.volume)):
         return conflict(problem)
     spec = apply_server_image(state.apps[command.app].spec, data.volume, command.to)
-    if refusal := refused_images(draft, spec) or _end_rollout(draft, command.app):
+    if refusal := check_image_policies(draft, spec) or _end_monitored_rollout(draft, command.app):
         return refusal
-    upgrade = MajorUpgrade(id=draft.mint(), to=command.to, is_trial=command.is_trial, started_at_s=draft.time_s)
+    upgrade = MajorUpgrade(id=draft.generate_id(), to=command.to, is_trial=command.is_trial, started_at_s=draft.time_s)
     if state.feature_level >= REHEARSED_UPGRADES:
         upgrade = replace(upgrade, revision=state.apps[command.app].revision)
         upgrade = replace(upgrade, is_rehearsed=_has_recent_dry_run(upgrade, database.upgrade))
@@ -161,8 +163,8 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     return Done()
 
 
-def _explain_no_restart(state: State, volume: str) -> str:
-    return explain_no_restart(state, volume, state.volumes[volume].node_id or "")
+def _explain_restart_blocker(state: State, volume: str) -> str:
+    return explain_restart_blocker(state, volume, state.volumes[volume].node_id or "")
 
 
 def resume_upgrades(draft: Draft, stack: str) -> None:
@@ -170,7 +172,7 @@ def resume_upgrades(draft: Draft, stack: str) -> None:
     for key in draft.state.find(lookups.ACTIVE_UPGRADES, stack):
         database = draft.state.databases[key]
         upgrade = database.upgrade
-        if upgrade is None or not upgrade.waits or describe_awaited_by_upgrade(draft.state, database):
+        if upgrade is None or not upgrade.waits or describe_upgrade_blocker(draft.state, database):
             continue
         if upgrade.waits == "conversion":
             _convert(draft, database, upgrade)
@@ -194,7 +196,7 @@ def _require_upgrade(draft: Draft, app: str, upgrade_id: str) -> tuple[Database,
     return (database, database.upgrade) if database.upgrade.is_active else conflict("the upgrade has ended meanwhile")
 
 
-def pass_check(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
+def record_upgrade_check_passed(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
     found = _require_upgrade(draft, command.app, command.upgrade)
     if isinstance(found, Refusal):
         return found
@@ -212,7 +214,7 @@ def pass_check(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
 
 
 def _convert(draft: Draft, database: Database, upgrade: MajorUpgrade) -> None:
-    if database.data is not None and (problem := _explain_no_restart(draft.state, database.data.volume)):
+    if database.data is not None and (problem := _explain_restart_blocker(draft.state, database.data.volume)):
         _end_upgrade(draft, database.app, upgrade, "failed", problem)
         return
     was_running = draft.state.apps[database.app].spec.replicas > 0
@@ -263,7 +265,7 @@ def _complete(draft: Draft, app: str, upgrade: MajorUpgrade, volume: str, old_ma
     return _end_upgrade(draft, app, upgrade, "completed", message)
 
 
-def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
+def switch_to_converted_data(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
     found = _require_upgrade(draft, command.app, command.upgrade)
     if isinstance(found, Refusal):
         return found
@@ -280,7 +282,7 @@ def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
     cause = f"the upgrade to PostgreSQL {command.major}"
     refusal = _switch_image(draft, database, replace(upgrade.to, mount_path=command.mount_path), cause)
     order = Undo(cause=cause, index=draft.index)
-    if refusal := refusal or volume_data.replace_in_use(
+    if refusal := refusal or volume_data.replace_data_and_restart(
         draft, volume.name, command.node_id, command.engine_name, order
     ):
         return refusal

@@ -17,24 +17,29 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployPoint, StackDeploy
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal
-from consensus.queries.backups.deploy_points import find_awaited_deploy, find_owner, is_repair, list_due
+from consensus.queries.backups.deploy_points import (
+    find_awaited_deploy,
+    find_task_owner,
+    list_due_snapshots,
+    needs_earlier_point,
+)
 from consensus.queries.volumes.copy_records import is_lost_or_removed, list_live_copies
 from consensus.queries.volumes.update_snapshots import get_snapshot_limit, list_update_snapshots
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 T = TypeVar("T")
 _NOT_POOLED = "it is not in the storage pool"
 
 
-def needs_point(state: State, row: StackDeploy) -> bool:
+def needs_recovery_point(state: State, row: StackDeploy) -> bool:
     if not (state.storage_pools and get_snapshot_limit(state) and any(each.runs_new_code for each in row.changes)):
         return False
-    return any(is_in_pool(state, volume.name) for volume in _list_volumes(state, row.stack))
+    return any(is_in_pool(state, volume.name) for volume in _list_written_stack_volumes(state, row.stack))
 
 
-def make_point(before: ReplacedObjects, after: ReplacedObjects) -> DeployPoint:
+def make_recovery_point(before: ReplacedObjects, after: ReplacedObjects) -> DeployPoint:
     """Build the recovery point of a deploy, which holds the old version of each object that the deploy changes."""
 
     def differ(old: Mapping[str, T], new: Mapping[str, T]) -> dict[str, T | None]:
@@ -50,16 +55,16 @@ def request(draft: Draft, command: RequestDeployPoint) -> AnyOutcome:
     row = None if task is None else find_awaited_deploy(state, task)
     if task is None or row is None or row.point is None or row.point.is_pending:
         return Done()
-    snapshots, missing, owner, repairs = {}, {}, find_owner(state, task), is_repair(state, row)
-    for volume in _list_volumes(state, row.stack):
-        if reason := _explain_omission(state, volume):
+    snapshots, missing, owner, repairs = {}, {}, find_task_owner(state, task), needs_earlier_point(state, row)
+    for volume in _list_written_stack_volumes(state, row.stack):
+        if reason := _explain_no_snapshot(state, volume):
             missing[volume.name] = reason
         else:
             snapshots[volume.name] = update_snapshot.request_deploy_snapshot(
                 draft, volume, row.id, owner, task.revision, is_repair=repairs
             )
     row = replace(row, point=replace(row.point, requested_at_s=draft.time_s, snapshots=snapshots, missing=missing))
-    draft.put(row if snapshots else close(draft, row))
+    draft.put(row if snapshots else close_recovery_point(draft, row))
     return Done()
 
 
@@ -71,18 +76,18 @@ def record_snapshot(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
     row = draft.state.stack_deploys.get(deploy)
     if row is None or isinstance(outcome, Refusal):
         return outcome
-    if all(due.problem for due in list_due(draft.state, row).values()):
-        draft.put(close(draft, row))
+    if all(due.problem for due in list_due_snapshots(draft.state, row).values()):
+        draft.put(close_recovery_point(draft, row))
     return outcome
 
 
 def close_on_request(draft: Draft, command: CloseDeployPoint) -> AnyOutcome:
     if (row := draft.state.stack_deploys.get(command.deploy)) is not None:
-        draft.put(close(draft, row))
+        draft.put(close_recovery_point(draft, row))
     return Done()
 
 
-def close(draft: Draft, row: StackDeploy) -> StackDeploy:
+def close_recovery_point(draft: Draft, row: StackDeploy) -> StackDeploy:
     """Close a deploy's recovery point, and return the updated row for the caller to store.
 
     Pending snapshots are cancelled, because they could otherwise be taken after a migration has changed the data.
@@ -91,9 +96,9 @@ def close(draft: Draft, row: StackDeploy) -> StackDeploy:
     if point is None or not point.is_pending:
         return row
     missing = dict(point.missing)
-    for name, due in list_due(draft.state, row).items():
+    for name, due in list_due_snapshots(draft.state, row).items():
         missing[name] = due.problem or f"node {draft.state.volumes[name].node_id} did not take it in time"
-        update_snapshot.cancel_due(draft, name, due.name)
+        update_snapshot.cancel_pending_snapshot(draft, name, due.name)
     snapshots = {name: key for name, key in point.snapshots.items() if name not in missing}
     warnings = (
         f"volume {short(name)} has no snapshot from before this deploy: {reason}"
@@ -104,17 +109,17 @@ def close(draft: Draft, row: StackDeploy) -> StackDeploy:
     return replace(row, point=closed, warnings=(*row.warnings, *warnings))
 
 
-def _list_volumes(state: State, stack: str) -> list[Volume]:
+def _list_written_stack_volumes(state: State, stack: str) -> list[Volume]:
     """Return the volumes with data that the stack writes to, now or after its pending rollouts."""
     volumes: list[Volume] = []
-    for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
+    for app in list_rows_by_label(state, "apps", stack, STACK_LABEL, stack):
         volumes += update_snapshot.list_written_volumes(state, app.name, [app.spec, find_target_spec(state, app)])
-    for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
+    for job in list_rows_by_label(state, "jobs", stack, STACK_LABEL, stack):
         volumes += update_snapshot.list_written_volumes(state, job.name, [job.spec])
     return [state.volumes[name] for name in sorted({volume.name for volume in volumes})]
 
 
-def _explain_omission(state: State, volume: Volume) -> str:
+def _explain_no_snapshot(state: State, volume: Volume) -> str:
     if not is_in_pool(state, volume.name):
         return _NOT_POOLED
     if is_lost_or_removed(state, str(volume.node_id)):

@@ -9,18 +9,18 @@ from msgspec.structs import replace
 
 from consensus.apply import legacy_conflicts, rollout
 from consensus.apply.app import (
+    check_dependency_cycle,
+    check_port_conflict,
     check_priority_class,
     check_replica_bounds,
-    dependency_cycle,
-    not_scalable,
-    port_conflict,
+    check_scalable,
 )
-from consensus.apply.data_pins import check_secrets_and_configs, newest_versions
+from consensus.apply.data_pins import check_secrets_and_configs, find_newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
-from consensus.apply.http_route import domain_port_conflict, route_conflict
+from consensus.apply.http_route import check_domain_port_conflict, check_route_conflict
 from consensus.apply.namespace import check_foreign_references, check_same_namespace
-from consensus.apply.security_policy import refused_images
+from consensus.apply.security_policy import check_image_policies
 from consensus.apply.volume import check_volume_ownership
 from consensus.commands import (
     AdvanceDeployment,
@@ -46,10 +46,10 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
 from consensus.queries.backups.restores import is_swapping
-from consensus.queries.security.confinement import confines
+from consensus.queries.security.confinement import should_confine_workload
 from consensus.queries.stacks.migrations import find_lost_node
 from consensus.queries.stacks.operations import describe_wait, explain_upgrade_refusal, find_rollout_conflict
-from consensus.queries.volumes.databases import explain_forbidden_slots, explain_other_major
+from consensus.queries.volumes.databases import explain_forbidden_slots, explain_major_mismatch
 from consensus.queries.volumes.writers import list_single_writer_volumes
 
 MAX_PENDING_DEPLOYMENTS = 20
@@ -63,10 +63,10 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     change = command.change
     refusal = None
     if change.replicas is not None:
-        refusal = not_scalable(app) or check_replica_bounds(app, change.replicas)
+        refusal = check_scalable(app) or check_replica_bounds(app, change.replicas)
     if refusal is not None:
         return refusal
-    if not app.confined and confines(draft.state, draft.reach):
+    if not app.confined and should_confine_workload(draft.state, draft.reach):
         app = replace(app, confined=True)
         draft.put_app(app)
     spec = change.spec
@@ -77,7 +77,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     base = spec or app.spec
     image, digest = (base.image, base.image_digest) if change.image is None else (change.image, change.image_digest)
     deployment = Deployment(
-        id=f"deployment-{draft.mint()}",
+        id=f"deployment-{draft.generate_id()}",
         app=app.name,
         namespace=app.spec.namespace,
         change=change,
@@ -92,7 +92,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     if command.execute:
         refusal = _begin(draft, deployment)
         if refusal is not None and command.reason and not app.rollout:
-            _fail_at_once(draft, app, deployment, refusal.message)
+            _store_as_failed(draft, app, deployment, refusal.message)
         elif refusal is not None:
             return refusal
     else:
@@ -100,13 +100,13 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     return Recorded(deployment_id=deployment.id, app=app.name)
 
 
-def _fail_at_once(draft: Draft, app: App, deployment: Deployment, reason: str) -> None:
+def _store_as_failed(draft: Draft, app: App, deployment: Deployment, reason: str) -> None:
     """Mark an automatic deployment that cannot start as failed, and record its trigger so that it is not repeated."""
-    draft.put_app(replace(app, failed_rollout=deployment.id, data_versions=newest_versions(draft.state, app.spec)))
+    draft.put_app(replace(app, failed_rollout=deployment.id, data_versions=find_newest_versions(draft.state, app.spec)))
     failed = rollout.put_deployment(
         draft, deployment, status=DeploymentStatus.FAILED, completed_at_s=draft.time_s, message=reason
     )
-    rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_FAILED, failed)
 
 
 def _cancel_oldest_pending(draft: Draft, app: App) -> None:
@@ -120,7 +120,7 @@ def _cancel_pending(draft: Draft, deployment: Deployment, message: str) -> None:
     given_up = rollout.put_deployment(
         draft, deployment, status=DeploymentStatus.ROLLED_BACK, completed_at_s=draft.time_s, message=message
     )
-    rollout.emit(draft, EventType.DEPLOYMENT_ROLLED_BACK, given_up)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_ROLLED_BACK, given_up)
 
 
 def execute(draft: Draft, command: ExecuteDeployment) -> AnyOutcome:
@@ -141,26 +141,26 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     if watched is not None and not deployment.reason and rollout.is_only_monitoring(draft.state, watched):
         message = f"its watch ended early for {deployment.id}"
         watched = rollout.finish(draft, app, watched, DeploymentStatus.COMPLETED, message)
-        rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, watched)
+        rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, watched)
         app = draft.state.apps[app.name]
     if app.rollout:
-        return _refuse_busy(draft, app)
+        return _refuse_rollout_in_progress(draft, app)
     refusal = _check_enough_replicas(app, deployment) or _check_not_suspended(draft, app)
     if refusal is not None:
         return refusal
-    target = rollout.target_spec(app, deployment)
-    versions = newest_versions(draft.state, target, by_user=not deployment.reason)
+    target = rollout.compute_target_spec(app, deployment)
+    versions = find_newest_versions(draft.state, target, by_user=not deployment.reason)
     deployment = replace(deployment, data_versions=versions)
     if is_swapping(draft.state, app.spec.namespace):
-        spec = rollout.target_spec(app, deployment)
-        if (refusal := _check_spec(draft, app, spec) or refused_images(draft, spec)) is None:
-            rollout.complete_at_once(draft, app, deployment)
+        spec = rollout.compute_target_spec(app, deployment)
+        if (refusal := _check_spec(draft, app, spec) or check_image_policies(draft, spec)) is None:
+            rollout.apply_spec_without_rollout(draft, app, deployment)
         return refusal
-    for spec in rollout.new_specs(app, deployment):
+    for spec in rollout.compute_new_revision_specs(app, deployment):
         if spec.mode != app.spec.mode:
             return conflict(f"mode: app {app.name!r} is {app.spec.mode}; delete it and deploy it as {spec.mode}")
         refusal = _check_spec(draft, app, spec) or _check_single_writer(draft, app, deployment, spec)
-        refusal = refusal or refused_images(draft, spec, deployment.strategy)
+        refusal = refusal or check_image_policies(draft, spec, deployment.strategy)
         if refusal is not None:
             return refusal
     rollout.begin(draft, app, deployment)
@@ -175,33 +175,33 @@ def _check_spec(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
         or check_volume_ownership(draft, spec, max(app.spec.replicas, spec.replicas))
         or check_secrets_and_configs(draft, spec)
         or check_priority_class(draft, spec)
-        or port_conflict(draft, spec)
-        or domain_port_conflict(draft, spec)
-        or route_conflict(draft, spec)
-        or dependency_cycle(draft, spec)
-        or _check_spec_against_data(draft, spec)
+        or check_port_conflict(draft, spec)
+        or check_domain_port_conflict(draft, spec)
+        or check_route_conflict(draft, spec)
+        or check_dependency_cycle(draft, spec)
+        or _check_database_compatibility(draft, spec)
     )
 
 
-def _check_spec_against_data(draft: Draft, spec: AppSpec) -> Refusal | None:
-    if upgrading := explain_upgrade_refusal(draft.state, spec.name) or legacy_conflicts.explain_upgrading(
+def _check_database_compatibility(draft: Draft, spec: AppSpec) -> Refusal | None:
+    if upgrading := explain_upgrade_refusal(draft.state, spec.name) or legacy_conflicts.explain_upgrade_conflict(
         draft.state, spec.name
     ):
         return conflict(upgrading)
     if draft.state.feature_level >= OBSERVED_DATABASES and (slots := explain_forbidden_slots(draft.state, spec)):
         return conflict(f"command: {slots}")
-    other = explain_other_major(draft.state, spec)
+    other = explain_major_mismatch(draft.state, spec)
     return conflict(f"image: {other}") if other else None
 
 
 def _check_single_writer(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:
     """Return a refusal if old and new replicas would both write to a volume that allows only one writer."""
-    name = deployment.strategy.side_by_side
+    name = deployment.strategy.overlap_setting
     if not name or not app.spec.replicas or draft.state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
         return None
     # The canary of a global app replaces the old replica on its node.
     is_global_canary = app.spec.is_global and isinstance(deployment.strategy, Canary)
-    if is_global_canary or rollout.keeps_replicas(draft.state, app.spec, spec):
+    if is_global_canary or rollout.can_update_in_place(draft.state, app.spec, spec):
         return None
     alone = list_single_writer_volumes(draft.state, app, app.spec) or list_single_writer_volumes(draft.state, app, spec)
     if not alone:
@@ -231,7 +231,7 @@ def _check_enough_replicas(app: App, deployment: Deployment) -> Refusal | None:
     )
 
 
-def _refuse_busy(draft: Draft, app: App) -> Refusal:
+def _refuse_rollout_in_progress(draft: Draft, app: App) -> Refusal:
     deployment = draft.state.find_deployment(app)
     paused = deployment is not None and deployment.status is DeploymentStatus.PAUSED
     what = "is paused; promote it or roll it back" if paused else "goes on; wait for it or roll it back"
@@ -284,7 +284,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
         # The test may have been paused before its first step.
         deployment = replace(deployment, step=1)
         return _step(draft, app, deployment, f"variant {command.variant} takes all", before)
-    rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
 
@@ -292,7 +292,7 @@ def _list_skipped_hooks(deployment: Deployment) -> tuple[str, ...]:
     """Return the hooks to skip when a paused deployment is promoted, including a failed hook that caused the pause."""
     hook = deployment.next_hook
     known = deployment.skipped_hooks
-    return known if deployment.run_of_hook(hook) is None or hook in known else (*known, hook)
+    return known if deployment.find_hook_run_id(hook) is None or hook in known else (*known, hook)
 
 
 def _waits_for_a_winner(deployment: Deployment) -> bool:
@@ -316,7 +316,7 @@ def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled
         return Done()
     if deployment.status is DeploymentStatus.COMPLETED:
         if app.rollout:
-            return _refuse_busy(draft, app)
+            return _refuse_rollout_in_progress(draft, app)
         if app.revision != deployment.new_revision or deployment.old_revision == app.revision:
             return conflict(f"deployment {deployment.id!r} is not what app {app.name!r} runs now")
         if (app.name, deployment.old_revision) not in draft.state.specs:
@@ -326,21 +326,21 @@ def rollback(draft: Draft, command: RollbackDeployment, *, reason: str = "rolled
             return refusal
     elif deployment.status not in (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED):
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is nothing to roll back")
-    elif (refusal := _refuse_rollback(draft, deployment)) is not None:
+    elif (refusal := _check_rollback_conflicts(draft, deployment)) is not None:
         return refusal
     deployment = rollout.begin_rollback(draft, app, deployment, reason)
-    rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
 
-def _refuse_rollback(draft: Draft, deployment: Deployment) -> Refusal | None:
+def _check_rollback_conflicts(draft: Draft, deployment: Deployment) -> Refusal | None:
     """Return a refusal if a rollback needs old routes or ports that another app has taken since.
 
     An in-place change, which keeps the replicas, frees the old routes and ports immediately.
     """
     old = draft.state.specs[deployment.app, deployment.old_revision]
     moves = deployment.in_place and draft.state.feature_level >= WHOLE_DEPLOYS
-    return route_conflict(draft, old) or (port_conflict(draft, old) if moves else None)
+    return check_route_conflict(draft, old) or (check_port_conflict(draft, old) if moves else None)
 
 
 def dismiss(draft: Draft, command: DismissDeployment) -> AnyOutcome:
@@ -376,24 +376,24 @@ def advance(draft: Draft, command: AdvanceDeployment) -> AnyOutcome:
             # During a rollback, the message keeps the reason for it.
             message = deployment.message if hook == "rollback" else command.message
             deployment = rollout.put_deployment(draft, begin_hook(draft, app, deployment, hook), message=message)
-            rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
+            rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
         case Move.START:
             if (claim := find_rollout_conflict(draft.state, deployment)) is not None:
                 return conflict(describe_wait(claim))
             rollout.start(draft, app, deployment)
         case Move.PROMOTE:
-            return _take_over(draft, app, deployment)
+            return _promote_new_spec(draft, app, deployment)
         case Move.COMPLETE:
             deployment = rollout.finish(draft, app, deployment, DeploymentStatus.COMPLETED, command.message)
-            rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, deployment)
+            rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, deployment)
         case Move.FAIL:
             deployment = replace(deployment, failed_replicas=command.failed_replicas)
-            return _fail(draft, app, deployment, command.message)
+            return _apply_failure_action(draft, app, deployment, command.message)
         case Move.FORCE:
             rollout.put_deployment(draft, deployment, forced=True)
         case Move.ROLLED_BACK:
             deployment = rollout.finish(draft, app, deployment, DeploymentStatus.ROLLED_BACK, command.message)
-            rollout.emit(draft, EventType.DEPLOYMENT_ROLLED_BACK, deployment)
+            rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_ROLLED_BACK, deployment)
     return Done()
 
 
@@ -415,35 +415,37 @@ def _step(draft: Draft, app: App, deployment: Deployment, message: str, before: 
         draft, deployment, step=deployment.step + 1, step_at_s=draft.time_s, message=message
     )
     draft.forget_unused_specs(app.name, set(before) - set(deployment.new_revisions))
-    rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
 
-def _take_over(draft: Draft, app: App, deployment: Deployment) -> AnyOutcome:
-    if (refusal := _refuse_promotion(draft, deployment)) is not None:
-        return _fail(draft, app, deployment, refusal.message)
+def _promote_new_spec(draft: Draft, app: App, deployment: Deployment) -> AnyOutcome:
+    if (refusal := _check_promotion_conflicts(draft, deployment)) is not None:
+        return _apply_failure_action(draft, app, deployment, refusal.message)
     deployment = rollout.promote_spec(draft, app, deployment)
-    rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
 
-def _refuse_promotion(draft: Draft, deployment: Deployment) -> Refusal | None:
+def _check_promotion_conflicts(draft: Draft, deployment: Deployment) -> Refusal | None:
     spec = draft.state.specs[deployment.app, deployment.new_revision]
-    return port_conflict(draft, spec) or route_conflict(draft, spec) or check_foreign_references(draft, spec)
+    return (
+        check_port_conflict(draft, spec) or check_route_conflict(draft, spec) or check_foreign_references(draft, spec)
+    )
 
 
-def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOutcome:
+def _apply_failure_action(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOutcome:
     app = replace(app, failed_rollout=deployment.id)
     draft.put_app(app)
     if deployment.strategy.failure_action == "pause":
         failed = rollout.put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=reason)
-    elif deployment.one_shot and deployment.step and _refuse_promotion(draft, deployment) is None:
-        failed = _end_one_shot(draft, app, deployment, reason)
+    elif deployment.one_shot and deployment.step and _check_promotion_conflicts(draft, deployment) is None:
+        failed = _fail_one_shot(draft, app, deployment, reason)
     elif (
         draft.state.feature_level >= CHECKED_ROLLBACKS
         and deployment.in_place
         and deployment.promoted
-        and _refuse_rollback(draft, deployment) is not None
+        and _check_rollback_conflicts(draft, deployment) is not None
     ):
         stop_hooks(draft, deployment, reason)
         # The refusal's own message may name an app of another tenant.
@@ -451,11 +453,11 @@ def _fail(draft: Draft, app: App, deployment: Deployment, reason: str) -> AnyOut
         failed = rollout.finish(draft, app, deployment, DeploymentStatus.FAILED, message)
     else:
         failed = rollout.begin_rollback(draft, app, deployment, reason)
-    rollout.emit(draft, EventType.DEPLOYMENT_FAILED, failed)
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_FAILED, failed)
     return Done()
 
 
-def _end_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
+def _fail_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
     """Fail the deployment of a one-shot app (one that runs to completion), without rolling back.
 
     The app keeps its replica and log, and its next start runs the new version again.
@@ -474,11 +476,11 @@ def abort(draft: Draft, deployment_id: str, reason: str) -> AnyOutcome:
     """
     deployment = draft.state.deployments.get(deployment_id)
     app = None if deployment is None or not deployment.status.active else draft.state.apps.get(deployment.app)
-    if not (deployment and app and find_lost_node(draft.state, app)) or _refuse_promotion(draft, deployment):
+    if not (deployment and app and find_lost_node(draft.state, app)) or _check_promotion_conflicts(draft, deployment):
         return rollback(draft, RollbackDeployment(deployment_id), reason=reason)
     app = replace(app, failed_rollout=deployment.id)
     draft.put_app(app)
-    rollout.emit(draft, EventType.DEPLOYMENT_FAILED, _end_one_shot(draft, app, deployment, reason))
+    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_FAILED, _fail_one_shot(draft, app, deployment, reason))
     return Done()
 
 

@@ -17,26 +17,26 @@ from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Own
 from consensus.model.strategy import ABTesting
 from consensus.queries.apps.data_uses import resolve_secret
 from consensus.queries.security import owners
-from consensus.queries.security.delegates import EXPORTS, Delegate, describe_image_updates, find_delegate
-from consensus.queries.security.destinations import map_destinations, map_followed_images
+from consensus.queries.security.delegates import EXPORTS, Delegate, find_delegate, make_image_update_delegate
+from consensus.queries.security.destinations import map_auto_update_repositories, map_destinations
 from consensus.store import lookups
 from consensus.store.state import State
 
 _EDITED: tuple[DelegateKind, ...] = ("pipeline", "backup-schedule", "alert-receiver")
 
 
-def track_choices(draft: Draft, user_id: str) -> None:
-    for kind, key in sorted(set(_list_candidates(draft))):
+def record_destination_authors(draft: Draft, user_id: str) -> None:
+    for kind, key in sorted(set(_list_possibly_edited_objects(draft))):
         delegate = find_delegate(draft.state, kind, key)
         if delegate is not None and delegate.key == key and find_delegate(draft.before, kind, key) is not None:
             before, after = (map_destinations(state, kind, key) for state in (draft.before, draft.state))
             _record(draft, delegate, user_id, before, after, kept=after)
     for table, key in list(draft.written):
         if table == "deployments" and key in draft.state.deployments and key not in draft.before.deployments:
-            _track_images(draft, draft.state.deployments[key], user_id)
+            _record_image_authors(draft, draft.state.deployments[key], user_id)
 
 
-def _list_candidates(draft: Draft) -> Iterator[tuple[DelegateKind, str]]:
+def _list_possibly_edited_objects(draft: Draft) -> Iterator[tuple[DelegateKind, str]]:
     for table, key in draft.written:
         yield from ((kind, key) for kind in _EDITED if OWNED_TABLES[kind] == table)
         if table in ("settings", "secrets"):
@@ -46,7 +46,7 @@ def _list_candidates(draft: Draft) -> Iterator[tuple[DelegateKind, str]]:
                 yield "alert-receiver", name
 
 
-def _track_images(draft: Draft, deployment: Deployment, user_id: str) -> None:
+def _record_image_authors(draft: Draft, deployment: Deployment, user_id: str) -> None:
     """Record which user chose a new deployment's images.
 
     This must happen now, because the app gets its new spec later, in a command that no user issued.
@@ -55,11 +55,18 @@ def _track_images(draft: Draft, deployment: Deployment, user_id: str) -> None:
     if app is None or app.name not in state.apps:
         return
     spec = _predict_spec(app.spec, deployment)
-    if (delegate := describe_image_updates(state, spec)) is not None:
+    if (delegate := make_image_update_delegate(state, spec)) is not None:
         possible = [state.specs[key] for key in state.find(lookups.SPECS_BY_OWNER, app.name)]
         possible += [_predict_spec(app.spec, each) for each in state.list_deployments(app.name)]
-        kept = {field for each in possible for field in map_followed_images(each)}
-        _record(draft, delegate, user_id, map_followed_images(app.spec), map_followed_images(spec), kept=kept)
+        kept = {field for each in possible for field in map_auto_update_repositories(each)}
+        _record(
+            draft,
+            delegate,
+            user_id,
+            map_auto_update_repositories(app.spec),
+            map_auto_update_repositories(spec),
+            kept=kept,
+        )
 
 
 def _predict_spec(present: AppSpec, deployment: Deployment) -> AppSpec:
@@ -82,7 +89,7 @@ def _record(
     if not changed:
         return
     known = owners.find_ownership(draft.state, delegate)
-    row = known or _adopt(draft.state, delegate, Person(user_id=user_id))
+    row = known or _make_initial_ownership(draft.state, delegate, Person(user_id=user_id))
     chosen_by = {field: user for field, user in row.chosen_by.items() if field in kept and field not in changed}
     if row.owner is None or row.owner.user_id != user_id:
         chosen_by |= dict.fromkeys(changed, user_id)
@@ -90,7 +97,7 @@ def _record(
         draft.put(row)
 
 
-def _adopt(state: State, delegate: Delegate, editor: Person) -> Ownership:
+def _make_initial_ownership(state: State, delegate: Delegate, editor: Person) -> Ownership:
     """Build an ownership record for an object created before owners existed, making `editor` its owner."""
     keeps_power = delegate.uses_power and (
         delegate.kind != "pipeline" or state.pipelines[delegate.key].author_rights == "nodes"

@@ -34,16 +34,16 @@ from consensus.model.task import Task
 from consensus.model.tenant import NO_USAGE, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.stacks.stack_state import returns_to_stop
-from consensus.queries.volumes.databases import ends_confirmation, may_commit_alone
+from consensus.queries.stacks.stack_state import rolls_back_to_stopped
+from consensus.queries.volumes.databases import ends_confirmation, may_commit_unreplicated
 from consensus.steps import Steps
 from consensus.store import lookups
 from consensus.store.declaration import Table
-from consensus.store.indexes import list_awaited_completions
+from consensus.store.indexes import list_apps_to_complete_first
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
 from consensus.store.tables import TABLE_OF, TABLES, find_resource_namespace
-from consensus.store.tenancy import compute_changed_uses, list_counted_rows
+from consensus.store.tenancy import compute_changed_usage, list_quota_affected_rows
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -54,22 +54,22 @@ MAX_IDEMPOTENCY_KEYS = 4096
 """Maximum number of stored idempotency keys. On reaching it, the older half is dropped."""
 
 
-def _add_member(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
+def _add_to_index(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
     return index.set(key, index.get(key, EMPTY).set(member, None))
 
 
-def _remove_member(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
+def _remove_from_index(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
     rest = index[key].delete(member)
     return index.set(key, rest) if rest else index.delete(key)
 
 
-def _choose_index(task: Task) -> str:
+def _choose_task_index(task: Task) -> str:
     if task.node_id is None:
         return "unplaced_task_ids"
     return "ended_task_ids_by_node" if task.is_ended_attempt else "task_ids_by_node"
 
 
-def _require_unindexed(kind: type[Struct]) -> Table:
+def _require_unindexed_table(kind: type[Struct]) -> Table:
     table = TABLE_OF[kind]
     if table.indexed:
         raise TypeError(
@@ -106,15 +106,15 @@ class Draft:
         self._minted = 0
         self._timestamp = ""
 
-    def start_over(self) -> Draft:
+    def make_fresh_draft(self) -> Draft:
         """Return a fresh draft based on the same initial state."""
         return Draft(self.before, index=self.index, time_s=self.time_s, command_id=self._command_id)
 
-    def may_reveal(self, namespace: str) -> bool:
+    def may_reveal_namespace(self, namespace: str) -> bool:
         """Return whether the client may be told about rows in `namespace`."""
         return self.reach is None or namespace in self.reach
 
-    def mint(self) -> str:
+    def generate_id(self) -> str:
         """Return a new unique id of ten hex digits. It derives from the command's id, so all nodes get the same."""
         self._minted += 1
         seed = f"{self._command_id.session}/{self._command_id.number}/{self._minted}"
@@ -161,14 +161,14 @@ class Draft:
 
     def put(self, row: Struct) -> None:
         """Write `row` to the table of its type. Raises `TypeError` if that table has a dedicated method."""
-        table = _require_unindexed(type(row))
+        table = _require_unindexed_table(type(row))
         self._put(table.name, getattr(row, table.key), row)
 
     def delete(self, kind: type[Struct], key: Any) -> None:
         """Delete a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
-        self._delete(_require_unindexed(kind).name, key)
+        self._delete(_require_unindexed_table(kind).name, key)
 
-    def put_retimed(self, table: str, row: Any) -> None:
+    def put_with_corrected_times(self, table: str, row: Any) -> None:
         """Replace a row of any table by one that differs only in its timestamps, on which no index depends."""
         if table == "cluster":
             self.put_cluster(row)
@@ -203,40 +203,40 @@ class Draft:
         old = state.tasks.get(task.id)
         changes: dict[str, Any] = {}
         if old is None:
-            changes["task_ids_by_app"] = _add_member(state.task_ids_by_app, task.app, task.id)
+            changes["task_ids_by_app"] = _add_to_index(state.task_ids_by_app, task.app, task.id)
         if old is None or old.node_id != task.node_id or old.is_ended_attempt is not task.is_ended_attempt:
             if old is not None:
-                changes |= self._unindex_place(old)
-            index = _choose_index(task)
+                changes |= self._unindex_task_placement(old)
+            index = _choose_task_index(task)
             known = changes.get(index, getattr(state, index))
             if task.node_id is not None:
-                changes[index] = _add_member(known, task.node_id, task.id)
+                changes[index] = _add_to_index(known, task.node_id, task.id)
             elif not task.status.final:
                 changes[index] = known.set(task.id, None)
         self._put("tasks", task.id, task, **changes)
         database = state.databases.get(task.app)
         if database is None or (stream := database.stream) is None:
             return
-        if may_commit_alone(self.state, database, task):
+        if may_commit_unreplicated(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=None))
         elif stream.is_confirmed and ends_confirmation(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=msgspec.structs.replace(stream, is_confirmed=False)))
 
-    def _unindex_place(self, task: Task) -> dict[str, Any]:
+    def _unindex_task_placement(self, task: Task) -> dict[str, Any]:
         """Return the placement index that lists the task, updated to omit it, as {field name: index}."""
-        index = _choose_index(task)
+        index = _choose_task_index(task)
         known = getattr(self.state, index)
         if task.node_id is None:
             return {} if task.status.final else {index: known.delete(task.id)}
-        return {index: _remove_member(known, task.node_id, task.id)}
+        return {index: _remove_from_index(known, task.node_id, task.id)}
 
     def delete_task(self, task: Task) -> None:
         self.touched_apps.add(task.app)
         self._delete(
             "tasks",
             task.id,
-            task_ids_by_app=_remove_member(self.state.task_ids_by_app, task.app, task.id),
-            **self._unindex_place(task),
+            task_ids_by_app=_remove_from_index(self.state.task_ids_by_app, task.app, task.id),
+            **self._unindex_task_placement(task),
         )
         if task.id in self.state.moves:
             self._delete("moves", task.id)
@@ -257,15 +257,15 @@ class Draft:
         before, after = () if old is None else old.service_names, app.service_names
         if before != after:
             for service in before:
-                by_service = _remove_member(by_service, service, app.name)
+                by_service = _remove_from_index(by_service, service, app.name)
             for service in after:
-                by_service = _add_member(by_service, service, app.name)
+                by_service = _add_to_index(by_service, service, app.name)
         published = self._index_ports(app.name, None if old is None else old.spec, app.spec)
         routed = self._index_domains(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
-        self._index_awaited((app.name, 0), None if old is None else old.spec, app.spec)
+        self._index_completion_waits((app.name, 0), None if old is None else old.spec, app.spec)
         self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         if old is not None and old.spec.replicas != app.spec.replicas and not app.spec.is_global:
-            self._record_stop(app, old.spec.replicas)
+            self._record_stopped_replicas(app, old.spec.replicas)
         if app.spec.image_updates is None:
             self._forget_image_check(app)
         elif app.name not in self.state.image_checks:
@@ -280,13 +280,13 @@ class Draft:
         if app.name in self.state.image_checks:
             self.delete(ImageCheck, app.name)
 
-    def _record_stop(self, app: App, previous_replicas: int) -> None:
+    def _record_stopped_replicas(self, app: App, previous_replicas: int) -> None:
         """Store an app's previous replica count when it is scaled to zero, and delete that record when it is scaled
         up.
         """
         if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
             deployment = self.state.find_deployment(app)
-            by_spec = deployment is not None and not deployment.replicas and not returns_to_stop(self.state, app)
+            by_spec = deployment is not None and not deployment.replicas and not rolls_back_to_stopped(self.state, app)
             self.put(StoppedApp(app=app.name, replicas=previous_replicas, by_spec=by_spec))
         elif app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)
@@ -302,7 +302,7 @@ class Draft:
         for key, addresses in old.items():
             for address in () if new.get(key) == addresses else addresses:
                 if address:
-                    at_address = _remove_member(at_address, key, address)
+                    at_address = _remove_from_index(at_address, key, address)
                 else:
                     everywhere = everywhere.delete(key)
         for key, addresses in new.items():
@@ -319,14 +319,14 @@ class Draft:
             return {}
         by_domain = self.state.apps_by_domain
         for domain in before - after:
-            by_domain = _remove_member(by_domain, domain, app)
+            by_domain = _remove_from_index(by_domain, domain, app)
         for domain in after - before:
-            by_domain = _add_member(by_domain, domain, app)
+            by_domain = _add_to_index(by_domain, domain, app)
         return {"apps_by_domain": by_domain}
 
-    def _index_awaited(self, key: tuple[str, int], before: AppSpec | None, after: AppSpec | None) -> None:
+    def _index_completion_waits(self, key: tuple[str, int], before: AppSpec | None, after: AppSpec | None) -> None:
         """Update the index of apps whose completion a spec waits for, after the spec at `key` has changed."""
-        old, new = list_awaited_completions(before), list_awaited_completions(after)
+        old, new = list_apps_to_complete_first(before), list_apps_to_complete_first(after)
         if old == new:
             return
         index = self.state.specs_by_awaited_app
@@ -347,13 +347,13 @@ class Draft:
         while (spec.name, revision) in self.state.specs:
             number += 1
             revision = -(self.index * 64 + number)
-        self._index_awaited((spec.name, revision), None, spec)
+        self._index_completion_waits((spec.name, revision), None, spec)
         self._put("specs", (spec.name, revision), spec)
         return revision
 
     def change_spec(self, revision: int, spec: AppSpec) -> None:
         """Replace the spec stored at `revision`. The new spec must not differ in anything that affects containers."""
-        self._index_awaited((spec.name, revision), self.state.specs.get((spec.name, revision)), spec)
+        self._index_completion_waits((spec.name, revision), self.state.specs.get((spec.name, revision)), spec)
         self._put("specs", (spec.name, revision), spec)
 
     def forget_unused_specs(self, app: str, revisions: Iterable[int]) -> None:
@@ -368,10 +368,10 @@ class Draft:
             changing = changing.delete(app.name)
         by_service = self.state.apps_by_service
         for service in app.service_names:
-            by_service = _remove_member(by_service, service, app.name)
+            by_service = _remove_from_index(by_service, service, app.name)
         published = self._index_ports(app.name, app.spec, None)
         routed = self._index_domains(app.name, app.spec.domains)
-        self._index_awaited((app.name, 0), app.spec, None)
+        self._index_completion_waits((app.name, 0), app.spec, None)
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         if app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)
@@ -385,16 +385,16 @@ class Draft:
 
     def _forget_unused_spec(self, app: str, revision: int) -> None:
         current = self.state.apps.get(app)
-        if current is not None and self._is_spec_kept(current, revision):
+        if current is not None and self._is_revision_referenced(current, revision):
             return
         job = self.state.jobs.get(app)
         if (job is not None and job.revision == revision) or self._has_run_at_revision(app, revision):
             return
         if all(self.state.tasks[i].revision != revision for i in self.state.task_ids_by_app.get(app, EMPTY)):
-            self._index_awaited((app, revision), self.state.specs.get((app, revision)), None)
+            self._index_completion_waits((app, revision), self.state.specs.get((app, revision)), None)
             self._delete("specs", (app, revision))
 
-    def _is_spec_kept(self, app: App, revision: int) -> bool:
+    def _is_revision_referenced(self, app: App, revision: int) -> bool:
         if revision == app.revision or any(entry.revision == revision for entry in app.history):
             return True
         if app.standby is not None and app.standby.revision == revision:
@@ -418,19 +418,19 @@ class Draft:
         self.touched_apps.add(run.owner)
         by_owner = self.state.run_ids_by_owner
         if run.id not in self.state.runs:
-            by_owner = _add_member(by_owner, run.owner, run.id)
+            by_owner = _add_to_index(by_owner, run.owner, run.id)
         self._put("runs", run.id, run, run_ids_by_owner=by_owner)
 
     def delete_run(self, run: Run) -> None:
         self.touched_apps.add(run.owner)
-        by_owner = _remove_member(self.state.run_ids_by_owner, run.owner, run.id)
+        by_owner = _remove_from_index(self.state.run_ids_by_owner, run.owner, run.id)
         self._delete("runs", run.id, run_ids_by_owner=by_owner)
         self.forget_unused_specs(run.owner, [run.revision])
 
     def put_deployment(self, deployment: Deployment) -> None:
         """Store a deployment, and prune the oldest finished ones beyond `MAX_FINISHED_DEPLOYMENTS`."""
         self._put("deployments", deployment.id, deployment)
-        finished = self.state.get_members(lookups.DEPLOYMENTS_BY_END, True)
+        finished = self.state.get_indexed_keys(lookups.DEPLOYMENTS_BY_END, True)
         if (excess := len(finished) - MAX_FINISHED_DEPLOYMENTS) > 0:
             rows = self.state.deployments
             for _, key in nsmallest(excess, ((rows[key].created_at_s, key) for key in finished)):
@@ -490,10 +490,10 @@ class Draft:
             by_namespace = by_namespace.delete(namespace)
         return by_namespace
 
-    def update_usage(self) -> Steps[None]:
+    def update_quota_usage(self) -> Steps[None]:
         """Update the quota usage index, in one pass for everything that the draft has written."""
-        rows = frozenset(list_counted_rows(self.before, self.state, self.written))
-        if rows and (changed := (yield from compute_changed_uses(self.before, self.state, rows))):
+        rows = frozenset(list_quota_affected_rows(self.before, self.state, self.written))
+        if rows and (changed := (yield from compute_changed_usage(self.before, self.state, rows))):
             self.recounted = frozenset(changed)
             use = self.before.use_by_namespace.update(changed)
             for namespace in [name for name, amount in changed.items() if amount == NO_USAGE]:
@@ -515,7 +515,7 @@ class Draft:
         if number - MAX_AUDIT_RECORDS in self.state.audit:
             self._delete("audit", number - MAX_AUDIT_RECORDS)
 
-    def put_once(self, record: OnceRecord) -> None:
+    def put_idempotency_record(self, record: OnceRecord) -> None:
         """Remember an idempotency key, and forget the older half if there are too many."""
         known = self.state.once
         if len(known) >= MAX_IDEMPOTENCY_KEYS:

@@ -14,14 +14,14 @@ from consensus.model.namespace import short
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_rendering import Rendering
 from consensus.queries.apps.data_uses import FIELDS, list_data_mounts
-from consensus.queries.apps.new_versions import awaits_version
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.apps.new_versions import has_pending_version
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.volumes.volume_groups import find_policy
 from consensus.store.state import State
 
 
-def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
+def map_manual_edits_by_service(state: State, stack: str) -> dict[str, list[str]]:
     """Return, by service, the manual edits that the next deploy of the stack's files would revert.
 
     Items look like ``secrets.password`` or ``volumes.data``.
@@ -42,7 +42,7 @@ def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
     return edited
 
 
-def renumber_contents(state: State, stack: str, saved: StackContents) -> Rendering | None:
+def renumber_restored_versions(state: State, stack: str, saved: StackContents) -> Rendering | None:
     """Return a backup's rendered specs, with secret and config versions renumbered to match the restored objects."""
     if (rendering := saved.rendering) is None:
         return None
@@ -62,7 +62,7 @@ def _list_edited_volumes(state: State, stack: str, rendering: Rendering) -> Iter
     Moving such a volume into the storage pool restarts its services.
     """
     for name, request in sorted(rendering.source.volume_policies.items()):
-        volume = find_row(state, "volumes", stack, name)
+        volume = find_row_by_name(state, "volumes", stack, name)
         if volume is not None and volume.type == "local" and not volume.snapshot:
             present = find_policy(state, volume.name)
             if request.apply_to(present) != present:
@@ -71,11 +71,15 @@ def _list_edited_volumes(state: State, stack: str, rendering: Rendering) -> Iter
 
 def _list_used_versions(state: State, stack: str, service: str) -> Iterator[tuple[str, str, int]]:
     """Yield (table, name, version) for each secret and config file that an app uses, or is about to use."""
-    if (app := find_row(state, "apps", stack, service)) is None:
+    if (app := find_row_by_name(state, "apps", stack, service)) is None:
         return
     spec = find_target_spec(state, app)
     for table in FIELDS:
         for mount in list_data_mounts(spec, table):
-            if not mount.is_fixed and mount.on_change != "none" and (row := getattr(state, table).get(mount.name)):
-                is_newest = mount.follows or awaits_version(state, app, table, mount)
+            if (
+                not mount.has_fixed_version
+                and mount.on_change != "none"
+                and (row := getattr(state, table).get(mount.name))
+            ):
+                is_newest = mount.follows or has_pending_version(state, app, table, mount)
                 yield table, short(mount.name), row.version if is_newest else mount.used_version or row.version

@@ -21,7 +21,7 @@ def encrypt(draft: Draft, command: EncryptOverlay) -> AnyOutcome:
     reason = (
         _explain_required(draft)
         if command.encryption is Encryption.OFF
-        else _explain_blocker(draft, command.encryption)
+        else _explain_cannot_encrypt(draft, command.encryption)
     )
     if reason is not None:
         return conflict(reason)
@@ -37,7 +37,7 @@ def _explain_required(draft: Draft) -> str | None:
     return f"network policy {requiring[0]!r} has encryption_required: change or delete it first"
 
 
-def _explain_blocker(draft: Draft, encryption: Encryption) -> str | None:
+def _explain_cannot_encrypt(draft: Draft, encryption: Encryption) -> str | None:
     """Return why encryption cannot be enabled, or None."""
     for node in sorted(draft.state.nodes.values(), key=lambda node: node.id):
         reason = _explain_unsupported(node, encryption)

@@ -25,15 +25,20 @@ from consensus.model.pipeline_stack import DeployedCommit, Fingerprints
 from consensus.model.stack_deploy import StackDeployStatus, make_deploy_id
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.stacks.git_stacks import find_commit, find_desired_run, find_last_result, find_stack_pipeline
+from consensus.queries.stacks.git_stacks import (
+    find_commit,
+    find_desired_run,
+    find_last_finished_run,
+    find_stack_pipeline,
+)
 from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_drift import take_fingerprint, take_fingerprints
+from consensus.queries.stacks.stack_drift import fingerprint_spec, fingerprint_stack_objects
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 
-def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
+def record_deployed_commit(draft: Draft, stack: str, current: CurrentDeploy) -> None:
     """Record the commit of a stack's new current deploy.
 
     A deploy of files that did not come from Git leaves the commit unchanged, and shows as drift.
@@ -45,11 +50,11 @@ def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
     row = state.stack_deploys.get(make_deploy_id(stack, current.number))
     if row is not None and not current.restore and row.finished_at_s not in (None, draft.time_s):
         return  # An upgrade has merely recorded an earlier deploy, so keep its drift.
-    before, objects = pipeline.running_commit, take_fingerprints(state, stack)
+    before, objects = pipeline.running_commit, fingerprint_stack_objects(state, stack)
     is_of_settings = not (current.restore or source.run_id or source.restores)
     rendering = find_rendering(state, stack) if state.feature_level >= STACK_INTENT else None
     if is_of_settings and rendering is not None:
-        objects = _keep_drift(state, stack, rendering, before, objects)
+        objects = _compute_expected_fingerprints(state, stack, rendering, before, objects)
     elif is_of_settings and before is not None and row is not None:
         # A settings change must not hide the drift of the services that it did not change.
         changed = {f"{each.kind}/{each.name}" for each in row.changes}
@@ -61,10 +66,10 @@ def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
         commit=commit, is_rollback=_is_rollback(state, pipeline, current), at_s=draft.time_s, objects=objects
     )
     draft.put(replace(pipeline, installed=installed))
-    record_repair(draft, stack)
+    resolve_failed_run_if_deployed(draft, stack)
 
 
-def _keep_drift(
+def _compute_expected_fingerprints(
     state: State, stack: str, rendering: Rendering, before: DeployedCommit | None, present: Fingerprints
 ) -> Fingerprints:
     """Return the fingerprints to expect after a settings change, such that manual changes still show as drift."""
@@ -86,7 +91,7 @@ def _keep_drift(
         *(("job", each) for each in rendering.jobs.values()),
     ]
     for kind, spec in specs:
-        key, rendered = f"{kind}/{short(spec.name)}", take_fingerprint(state, spec)
+        key, rendered = f"{kind}/{short(spec.name)}", fingerprint_spec(state, spec)
         fields = dict(present.get(key, rendered))
         # Scaling and stopping count as drift, even when they do not count as manual changes.
         for name in {each.partition(".")[0] for each in manual.get(short(spec.name), ())} | {"replicas"}:
@@ -99,14 +104,19 @@ def _keep_drift(
     return dict(sorted(expected.items()))
 
 
-def record_repair(draft: Draft, stack: str) -> None:
+def resolve_failed_run_if_deployed(draft: Draft, stack: str) -> None:
     """Mark a failed pipeline run's commit as deployed if a later deploy installed it, and resolve its alert."""
     state = draft.state
     pipeline, current = find_stack_pipeline(state, stack), find_current_deploy(state, stack)
     if state.feature_level < STACK_INTENT or pipeline is None or pipeline.installed is None or current is None:
         return
     run = find_desired_run(state, pipeline)
-    if run is None or run.commit is None or run.ended_at_s is None or not _is_repaired(state, run, current):
+    if (
+        run is None
+        or run.commit is None
+        or run.ended_at_s is None
+        or not _is_failed_commit_deployed(state, run, current)
+    ):
         return
     draft.put(replace(run, deployed_by=current.number))
     # Keep the run's own time, because it decides who may redeploy its commit with the owner's permissions.
@@ -114,11 +124,11 @@ def record_repair(draft: Draft, stack: str) -> None:
     draft.put(replace(pipeline, deployed=deployed, installed=replace(pipeline.installed, is_rollback=False)))
     if (checkpoint := state.last_deploys.get(stack)) is not None and checkpoint.is_of_run:
         forget_checkpoint(draft, stack)
-    if (last := find_last_result(draft.state, pipeline)) is None or last.has_deployed:
-        alert.resolve_kind(draft, AlertKind.PIPELINE_FAILED, pipeline.name)
+    if (last := find_last_finished_run(draft.state, pipeline)) is None or last.has_deployed:
+        alert.resolve_alert_of_kind(draft, AlertKind.PIPELINE_FAILED, pipeline.name)
 
 
-def _is_repaired(state: State, run: PipelineRun, current: CurrentDeploy) -> bool:
+def _is_failed_commit_deployed(state: State, run: PipelineRun, current: CurrentDeploy) -> bool:
     """Return whether the run's commit has become the current deploy, although the run has not succeeded."""
     if run.has_deployed or run.commit is None or run.commit.hash != current.source.commit or not current.number:
         return False

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.apply.rollout import scale_deployment
-from consensus.apply.slots import desired_tasks_by_slot, free_slots
+from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot
 from consensus.apply.task import create_task, retire
 from consensus.commands import PlaceGlobalApp
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
 
-def place(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
+def place_replicas_on_nodes(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
     """Create a global app's replicas on newly chosen nodes, and remove its replicas from nodes no longer chosen."""
     app = draft.state.apps.get(command.name)
     if app is None:
@@ -30,7 +30,7 @@ def place(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome:
             for task in tasks:
                 retire(draft, task)
     new = [node_id for node_id in nodes if node_id not in places.values()]
-    added = dict(zip(free_slots(places, len(new)), new, strict=True))
+    added = dict(zip(choose_free_slots(places, len(new)), new, strict=True))
     app = replace(
         app, places={**places, **added}, spec=replace(app.spec, replicas=len(nodes)), updated_at_s=draft.time_s
     )

@@ -57,7 +57,7 @@ def begin_hook(draft: Draft, app: App, deployment: Deployment, name: str) -> Dep
 def _make_hook_spec(base: AppSpec, hook: Hook, deployment: Deployment) -> AppSpec:
     plain = AppSpec(name=base.name, image=base.image)
     namespace, name = split(base.name)
-    base = _without_own_volumes(base)
+    base = _without_per_replica_volumes(base)
     where = {"HIVEMIND_APP": name, **({} if namespace is None else {"HIVEMIND_NAMESPACE": namespace})}
     return replace(
         base,
@@ -71,9 +71,9 @@ def _make_hook_spec(base: AppSpec, hook: Hook, deployment: Deployment) -> AppSpe
     )
 
 
-def _without_own_volumes(spec: AppSpec) -> AppSpec:
+def _without_per_replica_volumes(spec: AppSpec) -> AppSpec:
     """Return `spec` without its per-replica volumes, which stay with their replicas."""
-    if not spec.has_own_volumes:
+    if not spec.has_per_replica_volumes:
         return spec
 
     def shared(mounts: list[VolumeMount]) -> list[VolumeMount]:

@@ -10,17 +10,17 @@ from consensus.model.namespace import short
 from consensus.outcomes import Refusal, conflict, invalid
 from consensus.queries.network.certificates import exists
 from consensus.queries.network.domains import (
+    belongs_to_other_tenant,
     find_route_owner,
     get_api_domain,
     get_domain_ports,
     has_domains,
-    is_of_another_tenant,
     list_domain_specs,
-    takes_from_others,
+    would_hijack_route,
 )
 
 
-def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
+def check_domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Return a refusal if the spec publishes a port on which the nodes serve domains.
 
     An app without routes may keep such a port if it already has it.
@@ -42,7 +42,7 @@ def domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     return None
 
 
-def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
+def _captures_foreign_traffic(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
     """Return whether `route` would take requests from a namespace outside the user's permissions.
 
     Routes that the app already has are exempt.
@@ -52,10 +52,10 @@ def _is_foreign(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
         return False
     if any(name == spec.name and route.key in each.route_keys for name, each in list_domain_specs(state, route.domain)):
         return False
-    return takes_from_others(state, route, draft.reach)
+    return would_hijack_route(state, route, draft.reach)
 
 
-def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
+def check_route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     """Return a refusal if a route is taken, uses a reserved domain, or needs something that does not exist.
 
     The API's domain and other tenants' domains are reserved. A route may need a certificate, a secret or a login
@@ -68,15 +68,15 @@ def route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
         place = f"routes[{i}]"
         if route.domain == get_api_domain(state):
             return conflict(f"{place}.domain: {route.domain} belongs to the dashboard and the API (`domains.api`)")
-        if is_of_another_tenant(state, route.domain, spec.namespace):
+        if belongs_to_other_tenant(state, route.domain, spec.namespace):
             return conflict(f"{place}.domain: {route.domain} belongs to another tenant")
         owner = find_route_owner(state, route, but=spec.name)
         if owner is not None:
             there = state.apps[owner].spec.namespace
-            known = there == spec.namespace or draft.may_reveal(there)
+            known = there == spec.namespace or draft.may_reveal_namespace(there)
             whose = f"app {owner!r}" if known else "an app in another namespace"
             return conflict(f"{place}: {route.domain}{route.path} already belongs to {whose}")
-        if _is_foreign(draft, spec, route):
+        if _captures_foreign_traffic(draft, spec, route):
             return conflict(
                 f"{place}: another namespace has {route.domain}{route.path}, a wildcard above it or a name below it;"
                 " a user of both namespaces can add the route"

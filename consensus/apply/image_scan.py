@@ -18,7 +18,7 @@ images.
 """
 
 
-def record(draft: Draft, command: RecordImageScan) -> AnyOutcome:
+def store_scan_result(draft: Draft, command: RecordImageScan) -> AnyOutcome:
     scan, scans = command.scan, draft.state.image_scans
     known = scans.get(scan.key)
     if known is not None:

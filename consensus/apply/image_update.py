@@ -16,23 +16,23 @@ from consensus.model.image import pinned
 from consensus.model.image_pin import digests_by_image, images_of, replace_digests, with_digests
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.apps.image_updates import list_due_images, list_rolled_back
-from consensus.queries.security.owners import explain_stop
+from consensus.queries.apps.image_updates import list_due_images, list_rolled_back_digests
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.store.state import State
 
 
-def record(draft: Draft, command: RecordImageCheck) -> AnyOutcome:
+def record_image_check(draft: Draft, command: RecordImageCheck) -> AnyOutcome:
     check = draft.state.image_checks.get(command.app)
     if check is None:
         return not_found("app with image_updates", command.app)
     tried = _list_past_images(draft.state, draft.state.apps[command.app]) if command.images else set()
-    tried |= {_pin(new) for new in check.images if new.tried}
-    images = tuple(replace(new, tried=_pin(new) in tried) for new in command.images)
+    tried |= {_format_pinned_image(new) for new in check.images if new.tried}
+    images = tuple(replace(new, tried=_format_pinned_image(new) in tried) for new in command.images)
     draft.put(ImageCheck(app=command.app, checked_at_s=draft.time_s, images=images, problem=command.problem))
     return Done()
 
 
-def _pin(new: NewImage) -> str:
+def _format_pinned_image(new: NewImage) -> str:
     return pinned(new.image, new.found.digest)
 
 
@@ -40,7 +40,9 @@ def _list_past_images(state: State, app: App) -> set[str]:
     """Return the images in the app's history, and those that it was rolled back from."""
     past = {image for entry in app.history for image in images_of(state.specs[app.name, entry.revision])}
     return past | {
-        pinned(tag, digest) for tag in digests_by_image(app.spec) for digest in list_rolled_back(state, app.name)
+        pinned(tag, digest)
+        for tag in digests_by_image(app.spec)
+        for digest in list_rolled_back_digests(state, app.name)
     }
 
 
@@ -49,11 +51,11 @@ def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
     due = [] if app is None else list_due_images(draft.state, app)
     if app is None or not due:
         return conflict(f"app {command.app!r} has no new image to roll out")
-    if stop := explain_stop(draft.state, "image-updates", app.name, draft.time_s):
+    if stop := explain_stopped_delegate(draft.state, "image-updates", app.name, draft.time_s):
         return conflict(stop)
     check, past = draft.state.image_checks[app.name], _list_past_images(draft.state, app)
     draft.put(replace(check, images=tuple(replace(new, tried=new.tried or new in due) for new in check.images)))
-    found = {new.image: new.found for new in due if _pin(new) not in past}
+    found = {new.image: new.found for new in due if _format_pinned_image(new) not in past}
     if not found:
         return Done()
     spec = replace_digests(app.spec, found)

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from consensus.apply import run as runs
 from consensus.apply.app import check_priority_class
-from consensus.apply.data_pins import check_secrets_and_configs, newest_versions, pinned
+from consensus.apply.data_pins import check_secrets_and_configs, find_newest_versions, pin_versions
 from consensus.apply.draft import Draft
 from consensus.apply.namespace import check_foreign_references, check_same_namespace
-from consensus.apply.security_policy import refused_images
+from consensus.apply.security_policy import check_image_policies
 from consensus.apply.task import retire
 from consensus.apply.volume import ensure_volumes
 from consensus.commands import (
@@ -32,10 +32,10 @@ from consensus.model.job import Job
 from consensus.model.namespace import format_for_url
 from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
-from consensus.queries.apps.job_dependencies import explain_hold, hash_containers, is_unreleased
-from consensus.queries.security.confinement import confines
-from consensus.queries.security.owners import explain_stop
-from consensus.store.tenancy import compute_run_use, count_active_runs, describe_overdraft
+from consensus.queries.apps.job_dependencies import explain_run_blocker, has_pending_dependencies, hash_containers
+from consensus.queries.security.confinement import should_confine_workload
+from consensus.queries.security.owners import explain_stopped_delegate
+from consensus.store.tenancy import compute_run_usage, count_active_runs, describe_quota_excess
 
 
 def create(draft: Draft, command: CreateJob) -> AnyOutcome:
@@ -48,7 +48,7 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
         check_foreign_references(draft, spec)
         or check_secrets_and_configs(draft, spec)
         or check_priority_class(draft, spec)
-        or refused_images(draft, spec)
+        or check_image_policies(draft, spec)
     )
     if refusal is not None:
         return refusal
@@ -59,14 +59,14 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
         created_at_s=draft.time_s,
         updated_at_s=draft.time_s,
         scheduled_until_s=draft.time_s,
-        confined=confines(draft.state, draft.reach),
+        confined=should_confine_workload(draft.state, draft.reach),
     )
     draft.put_job(job)
     ensure_volumes(draft, spec)
-    return _begin_if_single(draft, job, "created") or Done()
+    return _begin_run_if_unscheduled(draft, job, "created") or Done()
 
 
-def _begin_if_single(draft: Draft, job: Job, reason: str) -> RunStarted | None:
+def _begin_run_if_unscheduled(draft: Draft, job: Job, reason: str) -> RunStarted | None:
     """Begin the only run of a job without a schedule, unless the job is suspended or has begun it already."""
     if job.spec.schedule is not None or job.spec.suspended or job.next_number > 1:
         return None
@@ -78,7 +78,7 @@ def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = N
     run, tasks = runs.begin(
         draft,
         job.name,
-        _revision_of_run(draft, job),
+        _make_run_revision(draft, job),
         job.spec.policy,
         reason=reason,
         number=job.next_number,
@@ -88,15 +88,15 @@ def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = N
     return RunStarted(run_id=run.id, task_ids=[task.id for task in tasks])
 
 
-def _revision_of_run(draft: Draft, job: Job) -> int:
+def _make_run_revision(draft: Draft, job: Job) -> int:
     """Return the spec revision for a new run.
 
     This is a new revision pinned to the newest secrets and config files if the job uses any, and otherwise the job's
     own.
     """
     spec = draft.state.specs[job.name, job.revision]
-    versions = newest_versions(draft.state, spec)
-    return draft.put_spec(pinned(spec, versions)) if versions else job.revision
+    versions = find_newest_versions(draft.state, spec)
+    return draft.put_spec(pin_versions(spec, versions)) if versions else job.revision
 
 
 def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
@@ -109,13 +109,13 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
         or check_foreign_references(draft, spec)
         or check_secrets_and_configs(draft, spec)
         or check_priority_class(draft, spec)
-        or refused_images(draft, spec)
+        or check_image_policies(draft, spec)
     )
     if refusal is not None:
         return refusal
     before = job
     revision = draft.put_spec(spec.task_spec)
-    confined = job.confined or confines(draft.state, draft.reach)
+    confined = job.confined or should_confine_workload(draft.state, draft.reach)
     is_paused = job.is_paused and spec.suspended
     job = replace(job, spec=spec, revision=revision, updated_at_s=draft.time_s, confined=confined, is_paused=is_paused)
     if (spec.schedule, spec.time_zone, spec.suspended) != (
@@ -128,7 +128,7 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
     draft.put_job(job)
     draft.forget_unused_specs(job.name, [before.revision])
     ensure_volumes(draft, spec)
-    return _begin_if_single(draft, job, "created") or Done()
+    return _begin_run_if_unscheduled(draft, job, "created") or Done()
 
 
 def suspend(draft: Draft, command: SuspendJob) -> AnyOutcome:
@@ -141,7 +141,7 @@ def suspend(draft: Draft, command: SuspendJob) -> AnyOutcome:
     is_paused = command.suspended and draft.state.feature_level >= SCHEDULED_SERVICES
     job = replace(job, spec=spec, updated_at_s=draft.time_s, scheduled_until_s=draft.time_s, is_paused=is_paused)
     draft.put_job(job)
-    return _begin_if_single(draft, job, "created") or Done()
+    return _begin_run_if_unscheduled(draft, job, "created") or Done()
 
 
 def _list_active_runs(draft: Draft, job: Job) -> list[Run]:
@@ -166,7 +166,7 @@ def trigger(draft: Draft, command: TriggerJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.name)
     if job is None:
         return not_found("job", command.name)
-    if hold := explain_hold(draft.state, job):
+    if hold := explain_run_blocker(draft.state, job):
         return conflict(f"the new version of job {job.name!r} {hold}")
     obstacle = _apply_concurrency_policy(draft, job) or _explain_tenant_limit(draft, job)
     if obstacle:
@@ -183,10 +183,12 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
     job = draft.state.jobs.get(command.job)
     if job is None:
         return not_found("job", command.job)
-    if command.scheduled_at_s <= job.scheduled_until_s or job.spec.suspended or explain_hold(draft.state, job):
+    if command.scheduled_at_s <= job.scheduled_until_s or job.spec.suspended or explain_run_blocker(draft.state, job):
         return Done()
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
-    stop = REHEARSAL if draft.state.is_rehearsal else explain_stop(draft.state, "job", job.name, draft.time_s)
+    stop = (
+        REHEARSAL if draft.state.is_rehearsal else explain_stopped_delegate(draft.state, "job", job.name, draft.time_s)
+    )
     skipped = command.skip or stop or _apply_concurrency_policy(draft, job) or _explain_tenant_limit(draft, job)
     if skipped:
         at = format_utc(command.scheduled_at_s)
@@ -198,7 +200,7 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
 
 def release(draft: Draft, command: ReleaseJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.job)
-    if job is not None and is_unreleased(job) and not explain_hold(draft.state, job):
+    if job is not None and has_pending_dependencies(job) and not explain_run_blocker(draft.state, job):
         draft.put_job(replace(job, released_for=hash_containers(job.spec)))
     return Done()
 
@@ -210,7 +212,7 @@ def _explain_tenant_limit(draft: Draft, job: Job) -> str:
         return f"tenant {tenant.id!r} is suspended"
     if not count_active_runs(draft.state, job):
         return ""  # The first run is already counted against the quota.
-    exceeded = describe_overdraft(draft.state, job.spec.namespace, compute_run_use(job))
+    exceeded = describe_quota_excess(draft.state, job.spec.namespace, compute_run_usage(job))
     return f"this exceeds a quota: {exceeded}" if exceeded else ""
 
 

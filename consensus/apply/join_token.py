@@ -21,11 +21,11 @@ def create(draft: Draft, command: CreateJoinToken) -> AnyOutcome:
     return rows.create(draft, command)
 
 
-def use(draft: Draft, command: UseJoinToken) -> AnyOutcome:
+def record_token_use(draft: Draft, command: UseJoinToken) -> AnyOutcome:
     token = draft.state.join_tokens.get(command.token_id)
     if token is None:
         return not_found("join token", command.token_id)
-    if (problem := token.problem_for(command.node_id, draft.time_s)) is not None:
+    if (problem := token.explain_refusal(command.node_id, draft.time_s)) is not None:
         return conflict(problem)
     if command.node_id not in token.used_by:
         draft.put(replace(token, used_by={**token.used_by, command.node_id: draft.time_s}))

@@ -18,10 +18,10 @@ from consensus.queries.nodes.reboots import find_running_reboot
 from consensus.queries.stacks.migrations import list_running_migrations
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 
-def explain_upgrading(state: State, app: str) -> str:
+def explain_upgrade_conflict(state: State, app: str) -> str:
     database = state.databases.get(app) if state.feature_level < OPERATIONS else None
     if database is None or database.upgrade is None or not database.upgrade.is_active:
         return ""
@@ -29,7 +29,7 @@ def explain_upgrading(state: State, app: str) -> str:
     return f"database {short(app)} is being upgraded to {database.upgrade.to.image}: wait for that, or run `{command}`"
 
 
-def explain_loading(state: State, volume: Volume) -> str:
+def explain_dump_load_conflict(state: State, volume: Volume) -> str:
     copy = find_live_copy(state, volume.name, volume.node_id) if state.feature_level < OPERATIONS else None
     if copy is None or copy.load is None or is_lost_or_removed(state, copy.node_id):
         return ""
@@ -40,22 +40,22 @@ def explain_restoring(state: State, stack: str) -> str:
     return restores.explain_restoring(state, stack) if state.feature_level < OPERATIONS else ""
 
 
-def explain_rebooting(state: State) -> str:
+def explain_reboot_conflict(state: State) -> str:
     run = find_running_reboot(state) if state.feature_level < OPERATIONS else None
     return "" if run is None else f"the reboot of node {run.step.node_id} is under way"
 
 
-def list_migrations(state: State, stack: str) -> Iterator[str]:
+def describe_running_migrations(state: State, stack: str) -> Iterator[str]:
     """Yield a description of each running migration that a deploy must wait for."""
     if state.feature_level >= OPERATIONS:
         return
     migrating = {task.app for task in list_running_migrations(state, stack)}
-    for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
+    for app in list_rows_by_label(state, "apps", stack, STACK_LABEL, stack):
         name, rollout = short(app.name), state.find_deployment(app)
         if rollout is not None and rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
             yield f"the pre hook of {name} (`hivemind deployment rollback {rollout.id}` ends it)"
         elif app.name in migrating:
             yield f"the migration {name} (`hivemind stop {name} -n {stack}` ends it)"
-    for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
+    for job in list_rows_by_label(state, "jobs", stack, STACK_LABEL, stack):
         if not job.spec.schedule and any(not run.status.finished for run in state.list_runs(job.name)):
             yield f"the job {short(job.name)}"

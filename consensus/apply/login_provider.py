@@ -35,7 +35,7 @@ _MAX_STEM_LENGTH = 26
 
 
 def create(draft: Draft, command: CreateLoginProvider) -> AnyOutcome:
-    return _check(draft.state, command.row) or rows.create(draft, command)
+    return _validate_provider(draft.state, command.row) or rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
@@ -43,13 +43,13 @@ def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
     old, new = draft.state.login_providers.get(command.row.name), command.row
     if old is None:
         return not_found("login provider", new.name)
-    if (refusal := _check(draft.state, new)) is not None:
+    if (refusal := _validate_provider(draft.state, new)) is not None:
         return refusal
     # The recorded groups are meaningless if the issuer or the groups claim has changed.
     has_same_source = (old.issuer, old.groups_claim) == (new.issuer, new.groups_claim)
-    for account in _list_accounts(draft.state, old):
+    for account in _list_active_accounts(draft.state, old):
         matched = new.match(account.provider_groups) if has_same_source else []
-        _assign(draft, account, matched, governed=[*old.mappings, *new.mappings])
+        _sync_memberships(draft, account, matched, governed=[*old.mappings, *new.mappings])
     return rows.update(draft, command)
 
 
@@ -58,8 +58,8 @@ def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
     in.
     """
     if (provider := draft.state.login_providers.get(command.name)) is not None:
-        for account in _list_accounts(draft.state, provider):
-            _assign(draft, account, [], governed=provider.mappings)
+        for account in _list_active_accounts(draft.state, provider):
+            _sync_memberships(draft, account, [], governed=provider.mappings)
     return rows.delete(draft, command)
 
 
@@ -85,11 +85,11 @@ def record_login(draft: Draft, command: RecordProviderLogin) -> AnyOutcome:
         logged_in_at_s=known.logged_in_at_s if known is not None and not matched else draft.time_s,
     )
     draft.put(account)
-    _assign(draft, account, matched, governed=provider.mappings)
+    _sync_memberships(draft, account, matched, governed=provider.mappings)
     return Done()
 
 
-def _check(state: State, provider: LoginProvider) -> Refusal | None:
+def _validate_provider(state: State, provider: LoginProvider) -> Refusal | None:
     rival = find_provider(state, provider.issuer)
     if rival is not None and rival.name != provider.name:
         return conflict(f"issuer: login provider {rival.name!r} has it already")
@@ -103,7 +103,7 @@ def _check(state: State, provider: LoginProvider) -> Refusal | None:
     return None
 
 
-def _list_accounts(state: State, provider: LoginProvider) -> list[ProviderUser]:
+def _list_active_accounts(state: State, provider: LoginProvider) -> list[ProviderUser]:
     """Return the provider's users who are not suspended, in the same order on all nodes."""
     accounts = (row for row in state.provider_users.values() if row.issuer == provider.issuer and not row.is_suspended)
     return sorted(accounts, key=lambda row: row.user_id)
@@ -123,15 +123,15 @@ def _create_user(draft: Draft, provider: LoginProvider, command: RecordProviderL
     return name
 
 
-def _assign(
+def _sync_memberships(
     draft: Draft, account: ProviderUser, matched: Sequence[GroupMapping], *, governed: Sequence[GroupMapping]
 ) -> None:
     """Grant the user the memberships in `matched`, and revoke the other memberships in `governed`.
 
     If nothing matched, the user is suspended. Losing any membership ends the user's sessions.
     """
-    has_lost_group = _assign_groups(draft, account.user_id, matched, governed)
-    has_lost_tenant = _assign_tenants(draft, account.user_id, matched, governed)
+    has_lost_group = _sync_groups(draft, account.user_id, matched, governed)
+    has_lost_tenant = _sync_tenants(draft, account.user_id, matched, governed)
     if not matched:
         draft.put(replace(account, is_suspended=True))
     if has_lost_group or has_lost_tenant or not matched:
@@ -139,9 +139,7 @@ def _assign(
         draft.put(replace(user, credentials_version=user.credentials_version + 1))
 
 
-def _assign_groups(
-    draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]
-) -> bool:
+def _sync_groups(draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]) -> bool:
     """Sync the user's group memberships, and return whether any was removed."""
     wanted, has_lost = {mapping.group for mapping in matched}, False
     for name in sorted({mapping.group for mapping in governed if mapping.group in draft.state.groups}):
@@ -154,7 +152,7 @@ def _assign_groups(
     return has_lost
 
 
-def _assign_tenants(
+def _sync_tenants(
     draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]
 ) -> bool:
     """Sync the user's tenant memberships, and return whether any was removed or downgraded."""

@@ -7,17 +7,17 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_rollouts import find_target_spec
-from consensus.model.added_database import find_added_volume
-from consensus.model.anonymous_volume import upgraded
+from consensus.model.added_database import find_added_database_volume
+from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
-from consensus.model.spec_merge import list_differences, name_field
+from consensus.model.spec_merge import format_field_name, list_differences
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.store.state import State
 
@@ -26,20 +26,20 @@ DELETED = "deleted"
 """Reported in place of the changed fields if a user has deleted the service."""
 
 
-def follow_newest(spec: W) -> W:
+def unpin_versions(spec: W) -> W:
     """Return `spec` without the secret and config file versions that were pinned automatically or by a rollback."""
 
     def release(_: str, mount: DataMount) -> DataMount:
-        return replace(mount, pinned=0, skipped=0, version=mount.version if mount.is_fixed else None)
+        return replace(mount, pinned=0, skipped=0, version=mount.version if mount.has_fixed_version else None)
 
     return data_uses.map_data_mounts(spec, release)
 
 
-def normalize(spec: W) -> W:
+def strip_cluster_filled_fields(spec: W) -> W:
     """Return `spec` without the values that the cluster fills in: image digests, secret and config versions."""
-    spec = replace(follow_newest(spec), image_digest="", image_architectures=[])
+    spec = replace(unpin_versions(spec), image_digest="", image_architectures=[])
     spec = spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
-    return upgraded(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
+    return upgrade_legacy_volumes(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
 
 
 def has_fixed_replicas(spec: AppSpec) -> bool:
@@ -48,8 +48,12 @@ def has_fixed_replicas(spec: AppSpec) -> bool:
 
 
 def list_changed_fields(old: W, new: W) -> list[str]:
-    """Return the names of the fields in which two specs differ after `normalize`."""
-    return sorted(set(map(name_field, list_differences(normalize(old), normalize(new)))))
+    """Return the names of the fields in which two specs differ after `strip_cluster_filled_fields`."""
+    return sorted(
+        set(
+            map(format_field_name, list_differences(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new)))
+        )
+    )
 
 
 def map_manual_changes(state: State, stack: str, rendering: Rendering | None = None) -> dict[str, list[str]]:
@@ -58,19 +62,29 @@ def map_manual_changes(state: State, stack: str, rendering: Rendering | None = N
     Stopping a service does not count, and neither does scaling if the files and settings specify no replica count.
     """
     rendering = rendering or find_rendering(state, stack)
-    return {} if rendering is None else {name: fields for name, fields in _compare(state, stack, rendering) if fields}
+    return (
+        {}
+        if rendering is None
+        else {name: fields for name, fields in _diff_services(state, stack, rendering) if fields}
+    )
 
 
-def _compare(state: State, stack: str, rendering: Rendering) -> Iterator[tuple[str, list[str]]]:
+def _diff_services(state: State, stack: str, rendering: Rendering) -> Iterator[tuple[str, list[str]]]:
     for name, spec in sorted(rendering.apps.items()):
-        if (app := find_row(state, "apps", stack, name)) is None:
+        if (app := find_row_by_name(state, "apps", stack, name)) is None:
             yield name, [DELETED]
             continue
-        live = as_written(state, find_target_spec(state, app), pins=True)
+        live = to_user_facing_spec(state, find_target_spec(state, app), pins=True)
         if name in rendering.unsized or not has_fixed_replicas(live):
             live = replace(live, replicas=spec.replicas)
         # Deploys keep the image that an added database's data needs, as after an upgrade.
-        yield name, list_changed_fields(spec, replace(live, image=spec.image) if find_added_volume(spec) else live)
+        yield (
+            name,
+            list_changed_fields(spec, replace(live, image=spec.image) if find_added_database_volume(spec) else live),
+        )
     for name, job_spec in sorted(rendering.jobs.items()):
-        job = find_row(state, "jobs", stack, name)
-        yield name, [DELETED] if job is None else list_changed_fields(job_spec, as_written(state, job.unpaused_spec))
+        job = find_row_by_name(state, "jobs", stack, name)
+        yield (
+            name,
+            [DELETED] if job is None else list_changed_fields(job_spec, to_user_facing_spec(state, job.unpaused_spec)),
+        )

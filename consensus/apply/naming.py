@@ -19,7 +19,7 @@ from consensus import commands
 from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow
 from consensus.log.features import NAMES_PER_NAMESPACE
-from consensus.model.affinity import with_values
+from consensus.model.affinity import map_affinity_values
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
@@ -27,8 +27,8 @@ from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
 from consensus.queries.apps import data_uses
-from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, map_namespaces
-from consensus.store.names import find_or_make_key, make_reference, resolve_reference
+from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS, make_namespace_lookup
+from consensus.store.names import find_or_make_key, make_shortest_reference, resolve_reference
 from consensus.store.state import State
 from consensus.store.tables import TABLE_OF, find_command_table
 
@@ -51,7 +51,7 @@ def resolve_names(draft: Draft, command: commands.AnyCommand) -> commands.AnyCom
     try:
         if naming is not None:
             return naming(draft, command)
-        return _row(draft, command) if isinstance(command, CreateRow) else command
+        return _resolve_generic_new_row(draft, command) if isinstance(command, CreateRow) else command
     except _Misplaced as error:
         return invalid(str(error))
 
@@ -70,7 +70,7 @@ def _resolve_new_name(state: State, name: str, namespace: str, *tables: str) -> 
         namespace, bare = split_new_name(name, namespace)
     except ValueError as error:
         raise _Misplaced(str(error)) from None
-    return {"name": find_or_make_key(map_namespaces(state, *tables), namespace, bare), "namespace": namespace}
+    return {"name": find_or_make_key(make_namespace_lookup(state, *tables), namespace, bare), "namespace": namespace}
 
 
 def _resolve_in_namespace(state: State, namespace: str, field: str, reference: str, table: str) -> str:
@@ -78,15 +78,15 @@ def _resolve_in_namespace(state: State, namespace: str, field: str, reference: s
     given, name = split(reference)
     if given not in (None, namespace):
         raise _Misplaced(f"{field}: expected a name in namespace {namespace!r}, got {reference!r}")
-    return find_or_make_key(map_namespaces(state, table), namespace, name)
+    return find_or_make_key(make_namespace_lookup(state, table), namespace, name)
 
 
 def _make_reference_resolver(draft: Draft, namespace: str, table: str) -> Change:
-    home = map_namespaces(draft.state, table)
-    return lambda reference: resolve_reference(home, namespace, reference, sees=draft.may_reveal)
+    home = make_namespace_lookup(draft.state, table)
+    return lambda reference: resolve_reference(home, namespace, reference, sees=draft.may_reveal_namespace)
 
 
-def _spec(draft: Draft, spec: W, **named: str) -> W:
+def _resolve_spec_references(draft: Draft, spec: W, **named: str) -> W:
     """Return `spec` with the fields in `named` replaced, and with all its references resolved to keys."""
     state, spec = draft.state, replace(spec, **named)
     namespace = spec.namespace
@@ -95,7 +95,7 @@ def _spec(draft: Draft, spec: W, **named: str) -> W:
         for where, container in spec.containers
         for i, mount in enumerate(container.volumes)
     }
-    spec = _renamed(
+    spec = _map_spec_references(
         spec,
         volume=lambda name: _resolve_in_namespace(state, namespace, places[name], name, "volumes"),
         app=_make_reference_resolver(draft, namespace, "apps"),
@@ -135,46 +135,51 @@ def _route(state: State, namespace: str, number: int, route: HttpRoute) -> HttpR
     return replace(route, basic_auth=_resolve_in_namespace(state, namespace, place, route.basic_auth, "secrets"))
 
 
-def _renamed(spec: W, *, volume: Change, app: Change, service: Change, data: data_uses.Renamed) -> W:
+def _map_spec_references(spec: W, *, volume: Change, app: Change, service: Change, data: data_uses.RenameCallback) -> W:
     changes: dict[str, Any] = {}
     if spec.all_volumes:
         spec = spec.map_volume_mounts(lambda mount: replace(mount, name=volume(mount.name)))
     if spec.service_affinity:
-        changes["service_affinity"] = with_values(spec.service_affinity, {"app": app, "service": service})
+        changes["service_affinity"] = map_affinity_values(spec.service_affinity, {"app": app, "service": service})
     if isinstance(spec, AppSpec | JobSpec) and spec.depends_on:
         changes["depends_on"] = [replace(one, app=app(one.app)) for one in spec.depends_on]
-    return data_uses.rename_data(replace(spec, **changes) if changes else spec, data)
+    return data_uses.rename_secrets_and_configs(replace(spec, **changes) if changes else spec, data)
 
 
-def _deploy(draft: Draft, command: commands.DeployApp | commands.CreateJob) -> commands.AnyCommand:
+def _resolve_new_workload(draft: Draft, command: commands.DeployApp | commands.CreateJob) -> commands.AnyCommand:
     spec = command.spec
     return replace(
-        command, spec=_spec(draft, spec, **_resolve_new_name(draft.state, spec.name, spec.namespace, *WORKLOADS))
+        command,
+        spec=_resolve_spec_references(
+            draft, spec, **_resolve_new_name(draft.state, spec.name, spec.namespace, *WORKLOADS)
+        ),
     )
 
 
-def _update_job(draft: Draft, command: commands.UpdateJob) -> commands.AnyCommand:
-    return replace(command, spec=_spec(draft, command.spec))
+def _resolve_job_update(draft: Draft, command: commands.UpdateJob) -> commands.AnyCommand:
+    return replace(command, spec=_resolve_spec_references(draft, command.spec))
 
 
-def _change_app(draft: Draft, command: commands.CreateDeployment) -> commands.AnyCommand:
+def _resolve_deployment_spec(draft: Draft, command: commands.CreateDeployment) -> commands.AnyCommand:
     spec = command.change.spec
     if spec is None:
         return command
-    return replace(command, change=replace(command.change, spec=_spec(draft, spec, name=command.app)))
+    return replace(
+        command, change=replace(command.change, spec=_resolve_spec_references(draft, spec, name=command.app))
+    )
 
 
-def _volume(draft: Draft, command: commands.CreateVolume) -> commands.AnyCommand:
+def _resolve_new_volume(draft: Draft, command: commands.CreateVolume) -> commands.AnyCommand:
     volume = command.volume
     return replace(
         command, volume=replace(volume, **_resolve_new_name(draft.state, volume.name, volume.namespace, "volumes"))
     )
 
 
-def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.AnyCommand:
+def _resolve_new_backup_schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.AnyCommand:
     """Resolve a new backup schedule's name in its volume's namespace. The handler refuses a missing volume."""
     spec, state = command.spec, draft.state
-    namespace = map_namespaces(state, "volumes")(spec.volume)
+    namespace = make_namespace_lookup(state, "volumes")(spec.volume)
     if namespace is None:
         return command
     return replace(
@@ -182,10 +187,10 @@ def _schedule(draft: Draft, command: commands.CreateBackupSchedule) -> commands.
     )
 
 
-def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> commands.AnyCommand:
+def _resolve_schedule_update(draft: Draft, command: commands.UpdateBackupSchedule) -> commands.AnyCommand:
     """Resolve an updated backup schedule's volume, which must be in the schedule's namespace."""
     spec, state = command.spec, draft.state
-    namespace = map_namespaces(state, "backup_schedules")(spec.name)
+    namespace = make_namespace_lookup(state, "backup_schedules")(spec.name)
     if namespace is None:
         return command
     return replace(
@@ -193,24 +198,24 @@ def _update_schedule(draft: Draft, command: commands.UpdateBackupSchedule) -> co
     )
 
 
-def _service(draft: Draft, command: commands.CreateService) -> commands.AnyCommand:
+def _resolve_new_service(draft: Draft, command: commands.CreateService) -> commands.AnyCommand:
     named = _resolve_new_name(draft.state, command.name, command.namespace, "services")
-    return replace(command, **named, weights=_weights(draft, named["namespace"], command.weights))
+    return replace(command, **named, weights=_resolve_weight_keys(draft, named["namespace"], command.weights))
 
 
-def _update_service(draft: Draft, command: commands.UpdateService) -> commands.AnyCommand:
-    namespace = map_namespaces(draft.state, "services")(command.name) or DEFAULT
-    return replace(command, weights=_weights(draft, namespace, command.weights))
+def _resolve_service_update(draft: Draft, command: commands.UpdateService) -> commands.AnyCommand:
+    namespace = make_namespace_lookup(draft.state, "services")(command.name) or DEFAULT
+    return replace(command, weights=_resolve_weight_keys(draft, namespace, command.weights))
 
 
-def _row(draft: Draft, command: CreateRow[Any]) -> commands.AnyCommand:
+def _resolve_generic_new_row(draft: Draft, command: CreateRow[Any]) -> commands.AnyCommand:
     table, row = find_command_table(type(command)), command.row
     if table.name in NAMED_TABLES:
         row = replace(row, **_resolve_new_name(draft.state, row.name, row.namespace, table.name))
     return cast("commands.AnyCommand", replace(command, row=row))
 
 
-def _named_row(
+def _resolve_new_named_row(
     draft: Draft, command: commands.CreateSecret | commands.CreateConfigFile | commands.CreateCertificate
 ) -> commands.AnyCommand:
     row = command.row
@@ -219,7 +224,7 @@ def _named_row(
     )
 
 
-def _weights(draft: Draft, namespace: str, weights: Mapping[str, int] | None) -> dict[str, int] | None:
+def _resolve_weight_keys(draft: Draft, namespace: str, weights: Mapping[str, int] | None) -> dict[str, int] | None:
     if weights is None:
         return None
     return {
@@ -229,18 +234,18 @@ def _weights(draft: Draft, namespace: str, weights: Mapping[str, int] | None) ->
 
 
 _RESOLVERS: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyCommand]] = {
-    commands.DeployApp: _deploy,
-    commands.CreateJob: _deploy,
-    commands.UpdateJob: _update_job,
-    commands.CreateDeployment: _change_app,
-    commands.CreateVolume: _volume,
-    commands.CreateBackupSchedule: _schedule,
-    commands.UpdateBackupSchedule: _update_schedule,
-    commands.CreateService: _service,
-    commands.UpdateService: _update_service,
-    commands.CreateSecret: _named_row,
-    commands.CreateConfigFile: _named_row,
-    commands.CreateCertificate: _named_row,
+    commands.DeployApp: _resolve_new_workload,
+    commands.CreateJob: _resolve_new_workload,
+    commands.UpdateJob: _resolve_job_update,
+    commands.CreateDeployment: _resolve_deployment_spec,
+    commands.CreateVolume: _resolve_new_volume,
+    commands.CreateBackupSchedule: _resolve_new_backup_schedule,
+    commands.UpdateBackupSchedule: _resolve_schedule_update,
+    commands.CreateService: _resolve_new_service,
+    commands.UpdateService: _resolve_service_update,
+    commands.CreateSecret: _resolve_new_named_row,
+    commands.CreateConfigFile: _resolve_new_named_row,
+    commands.CreateCertificate: _resolve_new_named_row,
 }
 """The resolver for each command that names new rows or holds specs with references.
 
@@ -248,7 +253,7 @@ _RESOLVERS: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyC
 """
 
 
-def as_written(state: State, spec: W, *, pins: bool = False) -> W:
+def to_user_facing_spec(state: State, spec: W, *, pins: bool = False) -> W:
     """Return a stored `spec` as a user would write it, with keys turned back into names. Inverts `resolve_names`.
 
     If `pins` is true, keep the secret and config versions that the cluster chose, so that a rollback can return to
@@ -257,9 +262,9 @@ def as_written(state: State, spec: W, *, pins: bool = False) -> W:
     namespace = spec.namespace
 
     def written(table: str) -> Change:
-        return lambda key: make_reference(map_namespaces(state, table), namespace, key)
+        return lambda key: make_shortest_reference(make_namespace_lookup(state, table), namespace, key)
 
-    shown = _renamed(
+    shown = _map_spec_references(
         spec, volume=short, app=written("apps"), service=written("services"), data=lambda table, name, path: short(name)
     )
     if not pins:

@@ -32,10 +32,10 @@ from consensus.model.operation import Step
 from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.nodes.leaving import explain_last_node
-from consensus.queries.nodes.resumption import map_interrupted
+from consensus.queries.nodes.resumption import map_interrupted_apps
 from consensus.queries.stacks.operations import list_node_conflicts
 from consensus.queries.stacks.stack_deploys import is_migration
-from consensus.queries.volumes.volume_moves import list_last_copies, list_written
+from consensus.queries.volumes.volume_moves import list_last_copy_blockers, list_writer_blockers
 from consensus.store.state import State
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)
@@ -48,7 +48,7 @@ _HEALTH_WORD = {
 }
 
 
-def health_word(node: Node) -> str:
+def get_health_label(node: Node) -> str:
     """Return a node's health as shown by health endpoints and events, such as healthy or degraded."""
     word = _HEALTH_WORD[node.status]
     return "degraded" if word == "healthy" and node.obstacle is not None else word
@@ -63,7 +63,7 @@ def _check_feature_level(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOut
     )
 
 
-def _refuse_floating(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
+def _refuse_floating_address(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
     """Refuse a node that advertises a floating address, because its traffic would reach the address's current
     holder.
     """
@@ -73,7 +73,9 @@ def _refuse_floating(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
 
 
 def add(draft: Draft, command: AddNode) -> AnyOutcome:
-    refusal = _check_feature_level(draft, command.node_id, command.facts) or _refuse_floating(draft, command.facts)
+    refusal = _check_feature_level(draft, command.node_id, command.facts) or _refuse_floating_address(
+        draft, command.facts
+    )
     if refusal is not None:
         return refusal
     known = draft.state.nodes.get(command.node_id)
@@ -99,7 +101,7 @@ def add(draft: Draft, command: AddNode) -> AnyOutcome:
             facts=command.facts,
             status_since_s=draft.time_s,
             joined_at_s=known.joined_at_s if known else draft.time_s,
-            labels=known.labels if known else _labels_of_machine(draft, command.node_id),
+            labels=known.labels if known else _find_cloud_machine_labels(draft, command.node_id),
             taints=known.taints if known else [],
             subnet=known.subnet if known else None,
             subnet6=known.subnet6 if known else None,
@@ -109,7 +111,7 @@ def add(draft: Draft, command: AddNode) -> AnyOutcome:
     return Done()
 
 
-def _labels_of_machine(draft: Draft, node_id: str) -> dict[str, str]:
+def _find_cloud_machine_labels(draft: Draft, node_id: str) -> dict[str, str]:
     """Return the labels of the cloud machine that joined as this node, if any."""
     machines = sorted(draft.state.cloud_machines.values(), key=lambda machine: machine.name)
     return next((machine.node_labels for machine in machines if machine.node_id == node_id), {})
@@ -121,7 +123,7 @@ def start(draft: Draft, command: StartNode) -> AnyOutcome:
         return not_found("node", command.node_id)
     if node.status is NodeStatus.LEFT:
         return conflict(f"node {node.id!r} has left the cluster; join it again with a token")
-    refusal = _check_feature_level(draft, node.id, command.facts) or _refuse_floating(draft, command.facts)
+    refusal = _check_feature_level(draft, node.id, command.facts) or _refuse_floating_address(draft, command.facts)
     if refusal is not None:
         return refusal
     started = replace(node, boot_id=command.boot_id, facts=command.facts, overlay=None, taken_ports=(), host_paths={})
@@ -158,7 +160,7 @@ def set_maintenance(draft: Draft, command: SetMaintenance) -> AnyOutcome:
     if drains and node.draining:
         # A repeated command continues the drain, so the tasks that have already left still count.
         count = max(count, node.drained_tasks)
-    interrupted = (map_interrupted(draft.state, node.id) | node.interrupted) if command.enable else {}
+    interrupted = (map_interrupted_apps(draft.state, node.id) | node.interrupted) if command.enable else {}
     node = replace(node, maintenance=command.enable, draining=drains, drained_tasks=count, interrupted=interrupted)
     draft.put_node(node)
     return Done()
@@ -203,11 +205,11 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     if at_work and not command.force:
         return conflict(f"node {node.id!r} still has {at_work} tasks; drain it first, or use force")
     if not command.force:
-        for hold in list_written(draft.state, node.id):
+        for hold in list_writer_blockers(draft.state, node.id):
             return conflict(
                 f"node {node.id!r} still writes volume {short(hold.volume)!r}; drain it first, or use force"
             )
-        for hold in list_last_copies(draft.state, node.id):
+        for hold in list_last_copy_blockers(draft.state, node.id):
             return conflict(f"node {node.id!r} is still needed: {hold.message}, or use force")
         for claim in list_node_conflicts(draft.state, Step.LEAVE, node.id):
             return conflict(f"node {node.id!r} is still needed for {claim.describe()}: wait for that, or use force")
@@ -219,10 +221,10 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     volume_group.forget_node(draft, node.id)
     update_snapshot.forget_node(draft, node.id)
     for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED, AlertKind.DAEMON_RESTARTING, AlertKind.OUT_OF_MEMORY):
-        if kind.id_of(node.id) in draft.state.alerts:
-            alert.resolve(draft, ResolveAlert(kind.id_of(node.id)))
-    alert.resolve_kind(draft, AlertKind.DISK_SLOW, node.id)
-    alert.resolve_kind(draft, AlertKind.UDP_BLOCKED, node.id)
+        if kind.get_lifecycle_id(node.id) in draft.state.alerts:
+            alert.resolve(draft, ResolveAlert(kind.get_lifecycle_id(node.id)))
+    alert.resolve_alert_of_kind(draft, AlertKind.DISK_SLOW, node.id)
+    alert.resolve_alert_of_kind(draft, AlertKind.UDP_BLOCKED, node.id)
     subnets.allocate_subnets(draft)
     return Done()
 
@@ -313,7 +315,7 @@ def _set_conditions(draft: Draft, node: Node, conditions: tuple[NodeCondition, .
     changed = replace(node, conditions=conditions)
     changed = replace(changed, evacuated=node.evacuated and changed.obstacle is not None)
     draft.put_node(changed)
-    _emit_health(draft, node, changed, "; ".join(condition.message for condition in conditions))
+    _emit_health_change(draft, node, changed, "; ".join(condition.message for condition in conditions))
 
 
 def evacuate(draft: Draft, command: EvacuateNode) -> AnyOutcome:
@@ -332,24 +334,24 @@ def _change_status(draft: Draft, node: Node, status: NodeStatus, message: str) -
     changed = replace(node, status=status, status_message=message, status_since_s=draft.time_s)
     draft.put_node(changed)
     if status is NodeStatus.READY and node.status in _GONE:
-        draft.emit(EventType.NODE_JOINED, [f"node/{node.id}"], **_event_fields(changed))
-    _emit_health(draft, node, changed, message)
+        draft.emit(EventType.NODE_JOINED, [f"node/{node.id}"], **_make_event_fields(changed))
+    _emit_health_change(draft, node, changed, message)
     if status in (NodeStatus.LOST, NodeStatus.LEFT):
-        draft.emit(EventType.NODE_LEFT, [f"node/{node.id}"], **_event_fields(changed), message=message)
+        draft.emit(EventType.NODE_LEFT, [f"node/{node.id}"], **_make_event_fields(changed), message=message)
 
 
-def _emit_health(draft: Draft, before: Node, node: Node, message: str) -> None:
-    previous, new = health_word(before), health_word(node)
+def _emit_health_change(draft: Draft, before: Node, node: Node, message: str) -> None:
+    previous, new = get_health_label(before), get_health_label(node)
     if previous != new:
         draft.emit(
             EventType.NODE_HEALTH_CHANGED,
             [f"node/{node.id}"],
-            **_event_fields(node),
+            **_make_event_fields(node),
             previous_status=previous,
             new_status=new,
             message=message,
         )
 
 
-def _event_fields(node: Node) -> dict[str, str]:
+def _make_event_fields(node: Node) -> dict[str, str]:
     return {"id": node.id, "node_id": node.id, "address": node.facts.address, "status": node.status.value}

@@ -24,15 +24,15 @@ from consensus.apply import (
 )
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import check_isolation, check_quotas
-from consensus.apply.wording import reworded
+from consensus.apply.wording import reword_for_feature_level
 from consensus.commands import AddReplica, AnyCommand, Batch, DeployPipelineRun, PushImage, ScaleApp
 from consensus.encoding.digest import digest_row
 from consensus.log.entry import Entry
 from consensus.model.audit import AuditNote
 from consensus.model.namespace import Reach
-from consensus.model.origin import Guard, OnceRecord, Origin, find_unexpired, scope_key
+from consensus.model.origin import Guard, OnceRecord, Origin, find_unexpired_record, scope_idempotency_key
 from consensus.outcomes import AnyOutcome, Refusal, RefusalCode, conflict, not_found
-from consensus.queries.namespaces import check_scope
+from consensus.queries.namespaces import check_permission_scope
 from consensus.steps import Steps
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
@@ -48,40 +48,40 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     origin = draft.origin = entry.origin
     if origin is None:
         outcome = _reword_refusal(draft, apply_command(draft, entry.command))
-        yield from draft.update_usage()
+        yield from draft.update_quota_usage()
         # The leader only maintains what users asked for, so only its scaling and its new volume replicas can exceed a
         # quota. So can the images and deploys of users' builds and pipelines.
         if type(entry.command) in (ScaleApp, AddReplica, PushImage, DeployPipelineRun):
             outcome = check_quotas(draft) or outcome
         if isinstance(outcome, Refusal):
-            return draft.start_over(), outcome
+            return draft.make_fresh_draft(), outcome
         _update_derived_rows(draft)
         return draft, outcome
     remembered = _find_stored_outcome(draft, origin)
     if remembered is not None:
         return draft, remembered
-    if not premises_hold(draft.state, origin.premises):
+    if not preconditions_hold(draft.state, origin.premises):
         # No audit note: the request is evaluated again, and that attempt leaves one.
         return draft, OVERTAKEN
-    broken = _check_not_revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
+    broken = _check_not_revoked(draft.state, origin) or check_if_match(draft.state, origin.guard)
     if broken is None and isinstance(entry.command, Batch):
-        apply_part = _each_within(origin.reach) if origin.reach else apply_command
+        apply_part = _make_scoped_batch_applier(origin.reach) if origin.reach else apply_command
         outcome = yield from batch.apply_in_steps(draft, entry.command, apply_part)
     else:
-        outcome = broken or _apply_within(draft, entry.command, origin.reach)
-    yield from draft.update_usage()
+        outcome = broken or _apply_within_scope(draft, entry.command, origin.reach)
+    yield from draft.update_quota_usage()
     outcome = _reword_refusal(
         draft, outcome if isinstance(outcome, Refusal) else check_quotas(draft) or check_isolation(draft) or outcome
     )
     if isinstance(outcome, Refusal):
-        draft = draft.start_over()
+        draft = draft.make_fresh_draft()
     else:
         _update_derived_rows(draft)
     if origin.once is not None and not isinstance(outcome, Refusal):
         once = origin.once
-        draft.put_once(
+        draft.put_idempotency_record(
             OnceRecord(
-                key=scope_key(origin.user_id, once.key),
+                key=scope_idempotency_key(origin.user_id, once.key),
                 fingerprint=once.fingerprint,
                 outcome=outcome,
                 time_s=draft.time_s,
@@ -94,15 +94,15 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
 
 def _update_derived_rows(draft: Draft) -> None:
     """Update the derived rows that depend on everything that the entry has written."""
-    ownership.track(draft)
-    restore.track(draft)
-    data_transfer.track(draft)
-    stack_deploy.track(draft)
+    ownership.update_owners_after_entry(draft)
+    restore.delete_restores_of_empty_stacks(draft)
+    data_transfer.start_and_update_transfers(draft)
+    stack_deploy.update_deploys_after_entry(draft)
     clone.track(draft)
-    unserved_domains.track(draft)
+    unserved_domains.update_alerts_after_entry(draft)
 
 
-def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:
+def _apply_within_scope(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:
     """Apply `command` if all rows that it affects are within `reach`, the user's permitted scope.
 
     Each command of a batch is checked after those before it have been applied.
@@ -111,32 +111,32 @@ def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | Non
         draft.reach = None
         return apply_command(draft, command)
     if isinstance(command, Batch):
-        return batch.apply(draft, command, _each_within(reach))
+        return batch.apply(draft, command, _make_scoped_batch_applier(reach))
     draft.reach = None if reach[0] is None else frozenset(reach[0].namespaces)
     named = naming.resolve_names(draft, command)
     if isinstance(named, Refusal):
         return named
-    return check_scope(draft.state, named, reach[0]) or apply_resolved(draft, named)
+    return check_permission_scope(draft.state, named, reach[0]) or apply_resolved(draft, named)
 
 
-def _each_within(reach: Sequence[Reach | None]) -> batch.Apply:
+def _make_scoped_batch_applier(reach: Sequence[Reach | None]) -> batch.Apply:
     """Return a function that applies a batch's successive commands, each within its own permission scope."""
     reaches = iter(reach)
-    return lambda draft, part: _apply_within(draft, part, (next(reaches),))
+    return lambda draft, part: _apply_within_scope(draft, part, (next(reaches),))
 
 
 def _reword_refusal(draft: Draft, outcome: AnyOutcome) -> AnyOutcome:
-    return reworded(outcome, draft.state.feature_level) if isinstance(outcome, Refusal) else outcome
+    return reword_for_feature_level(outcome, draft.state.feature_level) if isinstance(outcome, Refusal) else outcome
 
 
 def _find_stored_outcome(draft: Draft, origin: Origin) -> AnyOutcome | None:
     if origin.once is None:
         return None
-    key = scope_key(origin.user_id, origin.once.key)
-    record = find_unexpired(draft.state.once, key, draft.time_s)
+    key = scope_idempotency_key(origin.user_id, origin.once.key)
+    record = find_unexpired_record(draft.state.once, key, draft.time_s)
     if record is None:
         # A delayed attempt must not take effect after another one has reported that nothing had to change.
-        response = find_unexpired(draft.state.responses, key, draft.time_s)
+        response = find_unexpired_record(draft.state.responses, key, draft.time_s)
         return None if response is None or response.is_claim else conflict("the Idempotency-Key was used before")
     if record.fingerprint != origin.once.fingerprint:
         return conflict("the Idempotency-Key was used for another request")
@@ -145,14 +145,16 @@ def _find_stored_outcome(draft: Draft, origin: Origin) -> AnyOutcome | None:
 
 def _check_not_revoked(state: State, origin: Origin) -> Refusal | None:
     """Return a refusal if the request's credentials have been revoked since the request was authorised."""
-    if state.has_revoked(origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version):
+    if state.are_credentials_revoked(
+        origin.user_id, key_id=origin.key_id, credentials_version=origin.credentials_version
+    ):
         return Refusal(code=RefusalCode.DENIED, message="the credentials of this request were revoked meanwhile")
     if origin.run_id and not state.is_attempt_running(origin.run_id, origin.run_attempt):
         return Refusal(code=RefusalCode.DENIED, message="the run has ended, or was given to another node")
     return None
 
 
-def check_guard(state: State, guard: Guard | None) -> Refusal | None:
+def check_if_match(state: State, guard: Guard | None) -> Refusal | None:
     if guard is None:
         return None
     table: Map[str, object] = getattr(state, guard.table)
@@ -164,14 +166,14 @@ def check_guard(state: State, guard: Guard | None) -> Refusal | None:
     return None
 
 
-def make_premise(state: State, table: str, key: str) -> Guard:
+def make_row_precondition(state: State, table: str, key: str) -> Guard:
     """Return a precondition that a row is unchanged from `state`, or is still missing."""
     row = getattr(state, table).get(key)
     return Guard(table, key, "" if row is None else digest_row(row))
 
 
-def premises_hold(state: State, premises: Iterable[Guard]) -> bool:
-    return all(make_premise(state, each.table, each.key) == each for each in premises)
+def preconditions_hold(state: State, premises: Iterable[Guard]) -> bool:
+    return all(make_row_precondition(state, each.table, each.key) == each for each in premises)
 
 
 def _make_audit_note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:

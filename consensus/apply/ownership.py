@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from consensus.apply.destinations import track_choices
+from consensus.apply.destinations import record_destination_authors
 from consensus.apply.draft import Draft
 from consensus.log.features import INPUT_AUTHORS, OWNERS
 from consensus.model.origin import Origin
@@ -20,17 +20,17 @@ from consensus.queries.backups.dumps import list_node_privileges
 from consensus.queries.security import owners
 from consensus.queries.security.delegates import (
     Delegate,
-    describe_image_updates,
     find_delegate,
     list_delegates,
-    list_deployed,
+    list_deployed_specs,
+    make_image_update_delegate,
 )
 from consensus.store.state import State
 
 _KIND_OF_TABLE = {table: kind for kind, table in OWNED_TABLES.items()}
 
 
-def track(draft: Draft) -> None:
+def update_owners_after_entry(draft: Draft) -> None:
     """Make the entry's user the owner of the objects that it created, and drop the owners of deleted objects."""
     if draft.state.feature_level < OWNERS:
         return
@@ -38,21 +38,21 @@ def track(draft: Draft) -> None:
         if (kind := _KIND_OF_TABLE.get(table)) is None:
             continue
         key = written.partition(".")[0] if kind == "export" else written
-        if make_ownership_id(kind, key) in draft.state.ownerships and _is_gone(draft.state, kind, key):
+        if make_ownership_id(kind, key) in draft.state.ownerships and _is_object_deleted(draft.state, kind, key):
             draft.delete(Ownership, make_ownership_id(kind, key))
     if draft.origin is not None:
-        for delegate in list(_list_written(draft)):
-            _record_write(draft, draft.origin, delegate)
+        for delegate in list(_list_written_owned_objects(draft)):
+            _record_writer_as_owner(draft, draft.origin, delegate)
         if draft.state.feature_level >= INPUT_AUTHORS:
-            track_choices(draft, draft.origin.user_id)
+            record_destination_authors(draft, draft.origin.user_id)
 
 
-def _is_gone(state: State, kind: DelegateKind, key: str) -> bool:
+def _is_object_deleted(state: State, kind: DelegateKind, key: str) -> bool:
     # Keep the owner while the app exists: a rollback may turn its image updates on again, without a user.
     return key not in getattr(state, OWNED_TABLES[kind]) if kind != "export" else not find_delegate(state, kind, key)
 
 
-def _list_written(draft: Draft) -> Iterator[Delegate]:
+def _list_written_owned_objects(draft: Draft) -> Iterator[Delegate]:
     state = draft.state
     for table, key in draft.written:
         found = None
@@ -60,7 +60,7 @@ def _list_written(draft: Draft) -> Iterator[Delegate]:
             # Record the owner now, because the app gets its new spec later, without a user.
             deployment = state.deployments.get(key)
             if deployment is not None and deployment.change.spec is not None and key not in draft.before.deployments:
-                found = describe_image_updates(state, replace(deployment.change.spec, name=deployment.app))
+                found = make_image_update_delegate(state, replace(deployment.change.spec, name=deployment.app))
         elif table == "settings":
             found = find_delegate(state, "export", key.partition(".")[0])
         elif table == "pipelines" and key in draft.before.pipelines:
@@ -71,7 +71,7 @@ def _list_written(draft: Draft) -> Iterator[Delegate]:
             yield found
 
 
-def _record_write(draft: Draft, origin: Origin, delegate: Delegate) -> None:
+def _record_writer_as_owner(draft: Draft, origin: Origin, delegate: Delegate) -> None:
     state, before = draft.state, find_delegate(draft.before, delegate.kind, delegate.key)
     known, writer = state.ownerships.get(delegate.id), Person(user_id=origin.user_id)
     if delegate.kind == "pipeline":
@@ -86,12 +86,12 @@ def _record_write(draft: Draft, origin: Origin, delegate: Delegate) -> None:
     if row is None:
         return
     if delegate.uses_power and (before is None or not before.uses_power):
-        row = replace(row, node_power=NodePower(by=_find_grantor(state, origin)))
+        row = replace(row, node_power=NodePower(by=_find_privilege_grantor(state, origin)))
     if row != known:
         draft.put(row)
 
 
-def _find_grantor(state: State, origin: Origin) -> Person:
+def _find_privilege_grantor(state: State, origin: Origin) -> Person:
     """Return the user whose node privileges a request used. For a pipeline run, that is whoever granted them."""
     run = state.pipeline_runs.get(origin.run_id)
     stack = None if run is None else find_delegate(state, "pipeline", run.pipeline)
@@ -100,11 +100,11 @@ def _find_grantor(state: State, origin: Origin) -> Person:
     return Person(user_id=origin.user_id if grantor is None else grantor.user_id)
 
 
-def settle_power(draft: Draft, pipeline: Pipeline) -> None:
+def finalize_node_privileges(draft: Draft, pipeline: Pipeline) -> None:
     """After a successful run, keep a provisional grant of node privileges only if the deployed specs need it."""
     row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None and row.node_power is not None and row.node_power.provisional:
-        is_used = any(list_node_privileges(draft.state, spec) for spec in list_deployed(draft.state, pipeline))
+        is_used = any(list_node_privileges(draft.state, spec) for spec in list_deployed_specs(draft.state, pipeline))
         draft.put(replace(row, node_power=NodePower(by=row.node_power.by) if is_used else None))
 
 
@@ -124,11 +124,13 @@ def plan_user_deletion(state: State, user_id: str, *, heir: str, deleter: str) -
             owner = Person(user_id=successor) if successor else None
         if power is not None and power.by is not None and power.by.user_id == user_id:
             power = NodePower(by=Person(user_id=heir) if heir else None) if needs_power else None
-        if (owner, power) != (row.owner, row.node_power) or user_id in owners.map_choosers(state, row).values():
-            yield delegate, _pass_choices(replace(row, owner=owner, node_power=power), user_id, heir)
+        if (owner, power) != (row.owner, row.node_power) or user_id in owners.map_destination_authors(
+            state, row
+        ).values():
+            yield delegate, _reassign_field_authors(replace(row, owner=owner, node_power=power), user_id, heir)
 
 
-def _pass_choices(row: Ownership, user_id: str, heir: str) -> Ownership:
+def _reassign_field_authors(row: Ownership, user_id: str, heir: str) -> Ownership:
     return replace(row, chosen_by={field: heir if each == user_id else each for field, each in row.chosen_by.items()})
 
 
@@ -141,7 +143,7 @@ def release(draft: Draft, user_id: str, heir: str) -> None:
         draft.put(row)
     # The remaining rows belong to apps and jobs that no longer act automatically.
     for _, row in sorted(draft.state.ownerships.items()):
-        left = _pass_choices(row, user_id, heir)
+        left = _reassign_field_authors(row, user_id, heir)
         if user_id in row.user_ids:
             left = replace(left, owner=None, node_power=None)
         if left != row:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus.apply import alert, rows
 from consensus.apply.draft import Draft
-from consensus.apply.pipeline_run import begin, end_as, resolve_alert, runs_of
+from consensus.apply.pipeline_run import end_with_status, queue_run, resolve_alert, runs_of
 from consensus.apply.stack import forget_checkpoint
 from consensus.commands import (
     CreatePipeline,
@@ -32,7 +32,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.security import owners
 from consensus.queries.security.delegates import find_delegate
 from consensus.queries.stacks import previews
@@ -61,7 +61,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     if known is None:
         return not_found("pipeline", command.name)
     if known.preview_of is not None:
-        return _refuse_preview(known.preview_of)
+        return _refuse_preview_change(known.preview_of)
     # An older client drops this field when it writes back what it has read.
     if known.spec.stack_config is not None and command.spec.stack_config is None:
         return invalid(f"stack_config: required, because pipeline {short(known.name)!r} deploys a stack")
@@ -72,7 +72,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
         # Commits from before this time can be redeployed only by the owner.
         row = replace(row, updated_at_s=draft.time_s)
     if draft.state.feature_level >= OWNERS:
-        row = _keep_owner(draft, known, row)
+        row = _cap_edit_permissions(draft, known, row)
     if row.spec.trigger_config != known.spec.trigger_config:
         # Do not start runs for times at which the new schedule would have been due before this change.
         row = replace(row, scheduled_until_s=draft.time_s)
@@ -82,12 +82,12 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     # Clear the poll error: the new settings may have fixed or disabled polling.
     _put_poll_error(draft, row, "")
     if row.owner != known.owner:
-        _cancel_chosen_commits(draft, row.name)
+        _cancel_runs_of_former_owner(draft, row.name)
     _update_previews(draft, row)
     return Done()
 
 
-def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
+def _cap_edit_permissions(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
     """Return the edited pipeline, ensuring that an edit never raises the pipeline's permissions.
 
     `edited` carries the editor's permissions.
@@ -105,7 +105,7 @@ def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
         This happens after a CI key rotation, for example.
         """
         is_same = person is not None and editor is not None and person.user_id == editor.user_id
-        return editor if person and is_same and owners.explain_dead_key(state, person, draft.time_s) else person
+        return editor if person and is_same and owners.explain_invalid_api_key(state, person, draft.time_s) else person
 
     power = before.node_power
     if power is not None:
@@ -115,17 +115,19 @@ def _keep_owner(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
     if after != before:
         draft.put(after)
     if after.owner != before.owner:
-        _cancel_chosen_commits(draft, known.name)
+        _cancel_runs_of_former_owner(draft, known.name)
     return replace(edited, author_rights=rights, owner=known.owner)
 
 
-def _cancel_chosen_commits(draft: Draft, name: str) -> None:
+def _cancel_runs_of_former_owner(draft: Draft, name: str) -> None:
     """Cancel the runs whose commits or settings an earlier owner may have chosen."""
     for run in runs_of(draft.state, name):
         if run.status is PipelineRunStatus.PENDING and run.commit is not None:
-            end_as(draft, run, PipelineRunStatus.CANCELED, "the stack got another owner before this run began")
+            end_with_status(draft, run, PipelineRunStatus.CANCELED, "the stack got another owner before this run began")
         elif run.status is PipelineRunStatus.RUNNING and draft.state.feature_level >= OWNERS:
-            end_as(draft, run, PipelineRunStatus.CANCELED, "the pipeline got another owner or power during this run")
+            end_with_status(
+                draft, run, PipelineRunStatus.CANCELED, "the pipeline got another owner or power during this run"
+            )
 
 
 def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
@@ -136,7 +138,7 @@ def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
         return not_found(row.kind, row.key)
     pipeline = draft.state.pipelines[row.key] if row.kind == "pipeline" else None
     if pipeline is not None and pipeline.preview_of is not None:
-        return _refuse_preview(pipeline.preview_of)
+        return _refuse_preview_change(pipeline.preview_of)
     for user_id in row.user_ids:
         if user_id not in draft.state.users:
             return not_found("user", user_id)
@@ -146,12 +148,12 @@ def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
         rights = command.author_rights or pipeline.author_rights
         pipeline = replace(pipeline, author_rights=rights, updated_at_s=draft.time_s)
         draft.put(pipeline)
-        _cancel_chosen_commits(draft, pipeline.name)
+        _cancel_runs_of_former_owner(draft, pipeline.name)
         _update_previews(draft, pipeline)
     return Done()
 
 
-def report_poll(draft: Draft, command: ReportPoll) -> AnyOutcome:
+def record_poll_result(draft: Draft, command: ReportPoll) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
@@ -164,12 +166,12 @@ def _put_poll_error(draft: Draft, pipeline: Pipeline, error: str) -> None:
     kind, name = AlertKind.POLL_FAILED, pipeline.name
     if error:
         message = f"the repository of pipeline {name} cannot be read, so pushes are not deployed: {error}"
-        alert.raise_kind(draft, kind, name, Severity.WARNING, f"pipeline/{name}", message)
+        alert.raise_alert_of_kind(draft, kind, name, Severity.WARNING, f"pipeline/{name}", message)
     else:
-        alert.resolve_kind(draft, kind, name)
+        alert.resolve_alert_of_kind(draft, kind, name)
 
 
-def watch_files(draft: Draft, command: WatchStackFiles) -> AnyOutcome:
+def record_watched_files(draft: Draft, command: WatchStackFiles) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
@@ -195,11 +197,11 @@ def _update_previews(draft: Draft, parent: Pipeline) -> None:
         if child is not None:
             draft.put(previews.derive_pipeline(draft.state, parent, preview, child))
             if (tenant := draft.state.find_preview_tenant(preview)) is not None:
-                payer = previews.find_payer(draft.state, parent)
+                payer = previews.find_quota_tenant(draft.state, parent)
                 draft.put_tenant(replace(tenant, resource_quotas=settings.quotas, payer=payer))
 
 
-def _refuse_preview(link: PreviewLink) -> Refusal:
+def _refuse_preview_change(link: PreviewLink) -> Refusal:
     """Return the refusal for changing a preview's pipeline.
 
     Such a change could send the parent pipeline's credentials to another server.
@@ -212,7 +214,7 @@ def _refuse_preview(link: PreviewLink) -> Refusal:
 
 def _check_secrets_exist(draft: Draft, row: Pipeline) -> Refusal | None:
     for field, secret in row.spec.secrets.items():
-        if find_key(map_namespaces(draft.state, "secrets"), row.namespace, secret) is None:
+        if find_key(make_namespace_lookup(draft.state, "secrets"), row.namespace, secret) is None:
             return invalid(f"{field}: there is no secret {secret!r} in namespace {row.namespace!r}")
     return None
 
@@ -221,7 +223,7 @@ def delete(draft: Draft, command: DeletePipeline) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
-    return remove(draft, known.name) if known.preview_of is None else _refuse_preview(known.preview_of)
+    return remove(draft, known.name) if known.preview_of is None else _refuse_preview_change(known.preview_of)
 
 
 def remove(draft: Draft, name: str) -> Done:
@@ -232,7 +234,7 @@ def remove(draft: Draft, name: str) -> Done:
         if notice.run.pipeline == name:
             draft.delete(PipelineNotice, notice.id)
     resolve_alert(draft, name)
-    alert.resolve_kind(draft, AlertKind.POLL_FAILED, name)
+    alert.resolve_alert_of_kind(draft, AlertKind.POLL_FAILED, name)
     draft.emit(EventType.PIPELINE_DELETED, [f"pipeline/{name}"], name=name)
     if (pipeline := draft.state.pipelines[name]).spec.stack_config is not None:
         forget_checkpoint(draft, pipeline.namespace)
@@ -240,12 +242,12 @@ def remove(draft: Draft, name: str) -> Done:
     return Done()
 
 
-def set_hook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
+def set_webhook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
     if pipeline.preview_of is not None:
-        return _refuse_preview(pipeline.preview_of)
+        return _refuse_preview_change(pipeline.preview_of)
     draft.put(replace(pipeline, hook=command.hook, deliveries=[], updated_at_s=draft.time_s))
     return Done()
 
@@ -278,9 +280,9 @@ def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
         return Done()
     commit = _choose_commit(draft.state, pipeline, command)
     for run in runs_of(draft.state, pipeline.name):
-        if run.status is PipelineRunStatus.PENDING and _supersedes(command.commit, run):
-            end_as(draft, run, PipelineRunStatus.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
-    outcome = begin(draft, pipeline, "push", commit)
+        if run.status is PipelineRunStatus.PENDING and _push_supersedes_run(command.commit, run):
+            end_with_status(draft, run, PipelineRunStatus.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
+    outcome = queue_run(draft, pipeline, "push", commit)
     if isinstance(outcome, RunStarted):
         pipeline = draft.state.pipelines[pipeline.name]
         deliveries = (
@@ -307,7 +309,7 @@ def _choose_commit(state: State, pipeline: Pipeline, command: PushToPipeline) ->
     return pushed if pipeline.newest in ("", command.before, pushed.hash) and not is_head_awaited else None
 
 
-def _supersedes(pushed: Commit, run: PipelineRun) -> bool:
+def _push_supersedes_run(pushed: Commit, run: PipelineRun) -> bool:
     """Return whether a push supersedes `run`. Runs for tags and runs that users started are never superseded."""
     return run.reason == "push" and not pushed.tag and (run.commit is None or not run.commit.tag)
 
@@ -318,11 +320,11 @@ def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
         return not_found("pipeline", command.name)
     if pipeline.preview_of is not None:
         # The branch of a fork is not in the repository.
-        return begin(draft, pipeline, "manual", Commit(hash=pipeline.newest))
+        return queue_run(draft, pipeline, "manual", Commit(hash=pipeline.newest))
     if command.tag and pipeline.spec.stack_config is not None and not pipeline.spec.triggers.matches_tag(command.tag):
         # The run has the owner's permissions, and a tag may point to a commit that the owner never accepted.
         return invalid(f"tag: expected one that stack {pipeline.namespace!r} follows, got {command.tag!r}")
-    return begin(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
+    return queue_run(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
 
 
 def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
@@ -333,7 +335,7 @@ def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
-    return begin(draft, pipeline, "rollback", command.commit)
+    return queue_run(draft, pipeline, "rollback", command.commit)
 
 
 def schedule(draft: Draft, command: SchedulePipeline) -> AnyOutcome:
@@ -347,5 +349,5 @@ def schedule(draft: Draft, command: SchedulePipeline) -> AnyOutcome:
     draft.put(pipeline)
     if any(run.status is PipelineRunStatus.PENDING for run in runs_of(draft.state, pipeline.name)):
         return Done()
-    outcome = begin(draft, pipeline, "schedule")
+    outcome = queue_run(draft, pipeline, "schedule")
     return Done() if isinstance(outcome, Refusal) else outcome

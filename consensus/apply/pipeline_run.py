@@ -51,13 +51,13 @@ from consensus.model.secret import SecretAccess
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
 from consensus.queries.backups.dumps import list_node_privileges
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.security import owners
 from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_drift import take_fingerprints
-from consensus.queries.stacks.stack_history import choose_position, is_failed_build
+from consensus.queries.stacks.stack_drift import fingerprint_stack_objects
+from consensus.queries.stacks.stack_history import find_next_history_position, is_failed_build
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.names import find_key, find_or_make_key
@@ -75,13 +75,13 @@ _END_EVENTS = {
 
 def docker_nodes(state: State, namespace: str) -> list[Node]:
     """Return the nodes that can run the pipelines of `namespace`, including currently unreachable ones."""
-    owner = state.find_node_tenant(namespace)
+    owner = state.find_required_tenant_label(namespace)
     return [node for node in state.nodes.values() if node.facts.engine == "docker" and node.belongs_to(owner)]
 
 
 def obstacle(state: State, namespace: str) -> str:
     """Return why no pipeline run in `namespace` can start now, or "" if one can."""
-    owner, docker = state.find_node_tenant(namespace), docker_nodes(state, namespace)
+    owner, docker = state.find_required_tenant_label(namespace), docker_nodes(state, namespace)
     if not docker and owner:
         return f"pipelines of tenant {owner!r} run on its own nodes, and none of them has a Docker engine"
     if not docker:
@@ -114,7 +114,7 @@ def runs_of(state: State, pipeline: str) -> list[PipelineRun]:
     return sorted(runs, key=lambda run: run.number)
 
 
-def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None = None) -> RunStarted | Refusal:
+def queue_run(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None = None) -> RunStarted | Refusal:
     """Queue a new run.
 
     If no node can execute it, a user's request is refused immediately, while a run for a push or a schedule waits.
@@ -138,7 +138,7 @@ def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None =
     for old in ended[: max(0, len(runs) + 1 - pipeline.spec.run_config.history)]:
         draft.delete(PipelineRun, old.id)
     run = PipelineRun(
-        id=f"run-{draft.mint()}",
+        id=f"run-{draft.generate_id()}",
         pipeline=pipeline.name,
         namespace=pipeline.namespace,
         number=pipeline.next_number,
@@ -148,11 +148,11 @@ def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None =
     )
     draft.put(run)
     draft.put(replace(pipeline, next_number=run.number + 1))
-    _emit(draft, EventType.PIPELINE_RUN_STARTED, run)
+    _emit_run_event(draft, EventType.PIPELINE_RUN_STARTED, run)
     return RunStarted(run_id=run.id, task_ids=[])
 
 
-def _emit(draft: Draft, event_type: EventType, run: PipelineRun) -> None:
+def _emit_run_event(draft: Draft, event_type: EventType, run: PipelineRun) -> None:
     about = {"pipeline": run.pipeline, "run_id": run.id, "number": run.number, "status": run.status}
     draft.emit(event_type, [f"pipeline/{run.pipeline}"], **about, message=run.message)
 
@@ -161,7 +161,7 @@ def _put(draft: Draft, run: PipelineRun) -> None:
     """Store `run`. If it has just started or ended, queue notifications for the webhook and the commit status."""
     before = draft.state.pipeline_runs[run.id]
     draft.put(run)
-    if _stage(run) > _stage(before):
+    if _get_notification_stage(run) > _get_notification_stage(before):
         spec, commit = draft.state.pipelines[run.pipeline].spec, run.commit or Commit()
         for target, is_due in (
             ("webhook_url", spec.webhook_url),
@@ -171,7 +171,7 @@ def _put(draft: Draft, run: PipelineRun) -> None:
                 draft.put(PipelineNotice(id=f"{run.id}.{target}", target=target, run=run))
 
 
-def _stage(run: PipelineRun) -> int:
+def _get_notification_stage(run: PipelineRun) -> int:
     """Return 0 until the run's commit is known, 1 while it runs, and 2 once it has ended.
 
     A run that ended without ever getting a node stays at 0.
@@ -181,7 +181,7 @@ def _stage(run: PipelineRun) -> int:
     return int(run.status is PipelineRunStatus.RUNNING and run.commit is not None and bool(run.commit.hash))
 
 
-def end_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
+def delete_delivered_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
     """Delete a delivered notification, unless the run's status has changed since and must be sent again."""
     notice = draft.state.pipeline_notices.get(command.id)
     if notice is not None and notice.run.status is command.status:
@@ -189,21 +189,21 @@ def end_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
     return Done()
 
 
-def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: str) -> Done:
+def end_with_status(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: str) -> Done:
     ended = replace(run, status=status, message=message, ended_at_s=draft.time_s)
     if _is_history_entry(draft.state, ended):
-        ended = replace(ended, position=choose_position(draft.state, run.namespace))
+        ended = replace(ended, position=find_next_history_position(draft.state, run.namespace))
     _put(draft, ended)
-    _emit(draft, _END_EVENTS[status], ended)
+    _emit_run_event(draft, _END_EVENTS[status], ended)
     # No alert for a broken pull request: its author sees the commit status.
     if status is PipelineRunStatus.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
         _raise_alert(draft, ended)
     elif status is PipelineRunStatus.SUCCESS:
         resolve_alert(draft, run.pipeline)
-        _record_stack(draft, ended)
-        ownership.settle_power(draft, draft.state.pipelines[run.pipeline])
+        _record_stack_commit(draft, ended)
+        ownership.finalize_node_privileges(draft, draft.state.pipelines[run.pipeline])
     # A settings change may have repaired the run's deploy before its node reported the end.
-    git_commit.record_repair(draft, run.namespace)
+    git_commit.resolve_failed_run_if_deployed(draft, run.namespace)
     return Done()
 
 
@@ -214,19 +214,22 @@ def _is_history_entry(state: State, run: PipelineRun) -> bool:
     return is_failed_build(run) and all(row.source.run_id != run.id for row in list_deploys(state, run.namespace))
 
 
-def resume_after_recovery(draft: Draft, row: Restore) -> None:
+def redeploy_after_recovery(draft: Draft, row: Restore) -> None:
     """After disaster recovery, redeploy the last deployed commit if the recovery point had an older one.
 
     No user chose to go back to that older code. If the run cannot start, the stack's status explains how to redeploy.
     """
     pipeline = find_stack_pipeline(draft.state, row.stack)
-    if pipeline is not None and (deployed := find_lost_commit(draft.state, pipeline, row.source.at_s)) is not None:
+    if (
+        pipeline is not None
+        and (deployed := find_commit_deployed_since(draft.state, pipeline, row.source.at_s)) is not None
+    ):
         installed = pipeline.installed
         if installed is not None and installed.commit.hash != deployed.commit.hash:
-            begin(draft, pipeline, "rollback" if deployed.is_rollback else "rerun", deployed.commit)
+            queue_run(draft, pipeline, "rollback" if deployed.is_rollback else "rerun", deployed.commit)
 
 
-def find_lost_commit(state: State, pipeline: Pipeline, at_s: float) -> DeployedCommit | None:
+def find_commit_deployed_since(state: State, pipeline: Pipeline, at_s: float) -> DeployedCommit | None:
     """Return the commit that a run has deployed after `at_s`, unless the stack or its settings have changed since."""
     good = [row for row in list_deploys(state, pipeline.namespace) if row.status is StackDeployStatus.SUCCEEDED]
     deployed = pipeline.deployed
@@ -235,12 +238,12 @@ def find_lost_commit(state: State, pipeline: Pipeline, at_s: float) -> DeployedC
     return deployed if deployed.at_s > at_s and deployed.at_s >= pipeline.updated_at_s else None
 
 
-def _record_stack(draft: Draft, run: PipelineRun) -> None:
+def _record_stack_commit(draft: Draft, run: PipelineRun) -> None:
     """Record the commit that a successful run has deployed, if its pipeline deploys a stack."""
     pipeline = draft.state.pipelines[run.pipeline]
     if pipeline.spec.stack_config is None or run.commit is None:
         return
-    objects, installed = take_fingerprints(draft.state, pipeline.namespace), pipeline.installed
+    objects, installed = fingerprint_stack_objects(draft.state, pipeline.namespace), pipeline.installed
     current = find_current_deploy(draft.state, pipeline.namespace)
     own = [row.number for row in list_deploys(draft.state, pipeline.namespace) if row.source.run_id == run.id]
     if installed is None or current is None or not own:
@@ -258,20 +261,20 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
 def _raise_alert(draft: Draft, run: PipelineRun) -> None:
     name = run.pipeline
     message = f"run {run.number} of pipeline {name}: {run.message.partition(chr(10))[0]}"
-    alert.raise_kind(draft, AlertKind.PIPELINE_FAILED, name, Severity.WARNING, f"pipeline/{name}", message)
+    alert.raise_alert_of_kind(draft, AlertKind.PIPELINE_FAILED, name, Severity.WARNING, f"pipeline/{name}", message)
 
 
 def resolve_alert(draft: Draft, pipeline: str) -> None:
-    alert.resolve_kind(draft, AlertKind.PIPELINE_FAILED, pipeline)
+    alert.resolve_alert_of_kind(draft, AlertKind.PIPELINE_FAILED, pipeline)
 
 
-def assign(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
+def assign_run_to_node(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
     if run is None or run.status.ended or run.is_handed_over:
         return conflict(f"run {command.run_id!r} needs no node")
-    if stop := owners.explain_stop(draft.state, "pipeline", run.pipeline, draft.time_s):
-        return end_as(draft, run, PipelineRunStatus.FAILED, stop)
-    home, pipeline = map_namespaces(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
+    if stop := owners.explain_stopped_delegate(draft.state, "pipeline", run.pipeline, draft.time_s):
+        return end_with_status(draft, run, PipelineRunStatus.FAILED, stop)
+    home, pipeline = make_namespace_lookup(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
     for secret in sorted({*pipeline.spec.secrets.values()}):
         if key := find_key(home, pipeline.secret_namespace, secret):
             draft.put(SecretAccess(secret=key, at_s=draft.time_s))
@@ -317,7 +320,7 @@ def advance(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
 def _check_owner_permissions(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
     """Return a refusal if the pipeline's owner lacks the permissions for `step`."""
     state, pipeline = draft.state, draft.state.pipelines[run.pipeline]
-    if stop := owners.explain_stop(state, "pipeline", run.pipeline, draft.time_s):
+    if stop := owners.explain_stopped_delegate(state, "pipeline", run.pipeline, draft.time_s):
         return conflict(stop)
     if (
         step == IMAGE
@@ -325,12 +328,12 @@ def _check_owner_permissions(draft: Draft, run: PipelineRun, step: str) -> Refus
         and not owners.may_use_node_privileges(state, pipeline, draft.time_s)
     ):
         image = pipeline.name_image(run.commit or Commit())
-        if reason := owners.explain_guarded_image(state, pipeline.namespace, image):
-            return conflict(f"{reason}: {_advise_grant(pipeline)}")
+        if reason := owners.explain_privileged_image(state, pipeline.namespace, image):
+            return conflict(f"{reason}: {_format_privilege_hint(pipeline)}")
     return None
 
 
-def _advise_grant(pipeline: Pipeline) -> str:
+def _format_privilege_hint(pipeline: Pipeline) -> str:
     name = format_for_command(pipeline.name, pipeline.namespace)
     return f"an admin can give the pipeline that power with `hivemind owner set pipeline {name} --node-power`"
 
@@ -351,10 +354,12 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
         return refusal
     pipeline = draft.state.pipelines[run.pipeline]
     config = pipeline.spec.deployment_config or PipelineDeployment()
-    key = find_or_make_key(map_namespaces(draft.state, "apps"), pipeline.namespace, pipeline.app)
+    key = find_or_make_key(make_namespace_lookup(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
         spec = draft.state.apps[key].spec
-        outcome = _check_node_privileges(draft, pipeline, spec) or _update(draft, key, config, command.image)
+        outcome = _check_node_privileges(draft, pipeline, spec) or _deploy_to_existing_app(
+            draft, key, config, command.image
+        )
     else:
         outcome = _deploy_new_app(draft, pipeline, config, command.image)
     if isinstance(outcome, Refusal):
@@ -375,7 +380,7 @@ def _check_node_privileges(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> R
         ):
             return None
         access = ", ".join(sorted(list_node_privileges(draft.state, spec)))
-        return conflict(f"app {spec.name!r} has access to its node ({access}): {_advise_grant(pipeline)}")
+        return conflict(f"app {spec.name!r} has access to its node ({access}): {_format_privilege_hint(pipeline)}")
     powers = () if pipeline.author_rights == "nodes" or is_delegated(spec) else host_access(spec)
     if not powers:
         return None
@@ -385,7 +390,7 @@ def _check_node_privileges(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> R
     )
 
 
-def _update(draft: Draft, key: str, config: PipelineDeployment, image: BuiltImage) -> AnyOutcome:
+def _deploy_to_existing_app(draft: Draft, key: str, config: PipelineDeployment, image: BuiltImage) -> AnyOutcome:
     change = Change(
         image=image.name,
         image_digest=image.digest,
@@ -415,7 +420,9 @@ def end(draft: Draft, command: EndPipelineRun) -> AnyOutcome:
     run = _require_current_run(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
-    return end_as(draft, run, PipelineRunStatus.FAILED if command.reason else PipelineRunStatus.SUCCESS, command.reason)
+    return end_with_status(
+        draft, run, PipelineRunStatus.FAILED if command.reason else PipelineRunStatus.SUCCESS, command.reason
+    )
 
 
 def cancel(draft: Draft, command: CancelPipelineRun) -> AnyOutcome:
@@ -424,7 +431,7 @@ def cancel(draft: Draft, command: CancelPipelineRun) -> AnyOutcome:
         return not_found("run", command.run_id)
     if run.status.ended:
         return conflict(f"run {run.id!r} has ended: {run.status}")
-    return end_as(draft, run, PipelineRunStatus.CANCELED, command.message)
+    return end_with_status(draft, run, PipelineRunStatus.CANCELED, command.message)
 
 
 def rerun(draft: Draft, command: RerunPipeline) -> AnyOutcome:
@@ -433,4 +440,4 @@ def rerun(draft: Draft, command: RerunPipeline) -> AnyOutcome:
         return not_found("run", command.run_id)
     if not run.status.ended:
         return conflict(f"run {run.id!r} has not ended yet: it is {run.status}")
-    return begin(draft, draft.state.pipelines[run.pipeline], "rerun", run.commit)
+    return queue_run(draft, draft.state.pipelines[run.pipeline], "rerun", run.commit)

@@ -32,13 +32,13 @@ from consensus.apply.draft import Draft
 from consensus.model.event import EventType
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit
-from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, name_preview
+from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, make_preview_id
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.namespaces import NAMED_TABLES, map_namespaces
+from consensus.queries.namespaces import NAMED_TABLES, make_namespace_lookup
 from consensus.queries.stacks import previews
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.previews import Step
+from consensus.queries.stacks.previews import PreviewStep
 from consensus.store.names import make_key
 from consensus.store.tables import list_keys
 
@@ -63,7 +63,7 @@ assert {*_DELETIONS} >= NAMED_TABLES, "a preview would leave something behind"
 
 def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
     request, state = command.request, draft.state
-    name = name_preview(command.stack, request.number)
+    name = make_preview_id(command.stack, request.number)
     known = state.previews.get(name)
     if known is None:
         is_forgotten = request.changed_at_s < draft.time_s - ENDED_PREVIEW_TTL_S
@@ -75,26 +75,26 @@ def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
         row = Preview(id=name, stack=command.stack, request=request, status="ended", since_s=draft.time_s)
     elif known.stack != command.stack:
         return conflict(f"preview {name!r} belongs to another stack")
-    elif _is_stale(known, request):
+    elif _is_stale_event(known, request):
         return Done()
     else:
-        row = replace(known, request=request, replaced=_list_replaced(known, request))
+        row = replace(known, request=request, replaced=_list_superseded_commits(known, request))
 
     is_new = known is None or known.request.commit != request.commit or known.request.target != request.target
     if request.state != "open":
-        _end(draft, row, f"the request was {request.state}")
+        _mark_ended(draft, row, f"the request was {request.state}")
     elif is_new or (known is not None and known.request.state != "open"):
         status = "waiting" if row.status == "ended" else row.status
         row = replace(row, status=status, since_s=draft.time_s, message="" if row.status == "ended" else row.message)
         draft.put(row)
         if status == "active" and not previews.explain_exclusion(state, row.stack, request):
-            return _deploy(draft, row)
+            return _start_preview_run(draft, row)
     else:
         draft.put(row)
     return advance(draft, commands.AdvancePreview(name))
 
 
-def _is_stale(known: Preview, request: PullRequest) -> bool:
+def _is_stale_event(known: Preview, request: PullRequest) -> bool:
     """Return whether a pull request event is no newer than the recorded one. At equal times, a close event wins."""
     before = known.request
     if request.changed_at_s != before.changed_at_s:
@@ -102,7 +102,7 @@ def _is_stale(known: Preview, request: PullRequest) -> bool:
     return before.state != "open" or (request.state == "open" and request.commit in known.replaced)
 
 
-def _list_replaced(known: Preview, request: PullRequest) -> list[str]:
+def _list_superseded_commits(known: Preview, request: PullRequest) -> list[str]:
     if request.changed_at_s != known.request.changed_at_s:
         return []
     if request.commit == known.request.commit:
@@ -115,7 +115,7 @@ def end(draft: Draft, command: commands.EndPreview) -> AnyOutcome:
     if row is None:
         return not_found("preview", command.id)
     if row.status != "ended":
-        _end(draft, row, "a user has ended it")
+        _mark_ended(draft, row, "a user has ended it")
     return advance(draft, commands.AdvancePreview(row.id))
 
 
@@ -123,22 +123,22 @@ def advance(draft: Draft, command: commands.AdvancePreview) -> AnyOutcome:
     row = draft.state.previews.get(command.id)
     if row is None:
         return Done()
-    step, message = previews.find_step(draft.state, row, draft.time_s)
+    step, message = previews.find_next_preview_step(draft.state, row, draft.time_s)
     match step:
-        case Step.START:
+        case PreviewStep.START:
             return _start(draft, row)
-        case Step.EXPLAIN:
+        case PreviewStep.EXPLAIN:
             draft.put(replace(row, message=message))
-        case Step.END:
-            _end(draft, row, message)
-        case Step.EMPTY:
+        case PreviewStep.END:
+            _mark_ended(draft, row, message)
+        case PreviewStep.EMPTY:
             if problem := _empty(draft, row):
                 draft.put(replace(row, message=f"not deleted yet: {problem}", retry_at_s=draft.time_s + _RETRY_S))
             elif row.retry_at_s:
                 draft.put(replace(row, message="", retry_at_s=0.0))
-        case Step.RELEASE:
+        case PreviewStep.RELEASE:
             return _release(draft, row)
-        case Step.FORGET:
+        case PreviewStep.FORGET:
             draft.delete(Preview, row.id)
         case None:
             pass
@@ -149,12 +149,12 @@ def advance(draft: Draft, command: commands.AdvancePreview) -> AnyOutcome:
 
 def _start(draft: Draft, row: Preview) -> AnyOutcome:
     state, now_s = draft.state, draft.time_s
-    parent, settings = find_stack_pipeline(state, row.stack), previews.find_settings(state, row.stack)
+    parent, settings = find_stack_pipeline(state, row.stack), previews.find_preview_settings(state, row.stack)
     assert parent is not None
     assert settings is not None
-    payer = previews.find_payer(state, parent)
+    payer = previews.find_quota_tenant(state, parent)
     # A tenant must not escape its isolation through a preview.
-    is_isolated = settings.isolated or (payer != "" and state.tenants[payer].isolates)
+    is_isolated = settings.isolated or (payer != "" and state.tenants[payer].is_network_isolated)
     # Without an owner, since a user who owns a tenant cannot be deleted.
     own = Tenant(
         id=row.id,
@@ -170,28 +170,28 @@ def _start(draft: Draft, row: Preview) -> AnyOutcome:
         updated_at_s=now_s,
     )
     draft.put_tenant(own)
-    tenant.emit(draft, EventType.TENANT_CREATED, own)
+    tenant.emit_tenant_event(draft, EventType.TENANT_CREATED, own)
     row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
     draft.put(row)
-    key = make_key(map_namespaces(state, "pipelines"), row.id, row.id)
+    key = make_key(make_namespace_lookup(state, "pipelines"), row.id, row.id)
     child = Pipeline(name=key, namespace=row.id, spec=parent.spec, created_at_s=now_s, updated_at_s=now_s)
     outcome = rows.create(draft, commands.CreatePipeline(previews.derive_pipeline(state, parent, row, child)))
-    _emit(draft, EventType.PREVIEW_STARTED, row)
-    return outcome if isinstance(outcome, Refusal) else _deploy(draft, row)
+    _emit_preview_event(draft, EventType.PREVIEW_STARTED, row)
+    return outcome if isinstance(outcome, Refusal) else _start_preview_run(draft, row)
 
 
-def _deploy(draft: Draft, row: Preview) -> AnyOutcome:
+def _start_preview_run(draft: Draft, row: Preview) -> AnyOutcome:
     """Start a pipeline run for the pull request's commit."""
     child = find_stack_pipeline(draft.state, row.id)
     assert child is not None, "only the end of a preview deletes its pipeline"
     return pipeline.push(draft, commands.PushToPipeline(child.name, "", Commit(hash=row.request.commit)))
 
 
-def _end(draft: Draft, row: Preview, reason: str) -> None:
+def _mark_ended(draft: Draft, row: Preview, reason: str) -> None:
     ended = replace(row, status="ended", message=reason, since_s=draft.time_s)
     draft.put(ended)
     if row.status == "active":
-        _emit(draft, EventType.PREVIEW_ENDED, ended)
+        _emit_preview_event(draft, EventType.PREVIEW_ENDED, ended)
 
 
 def _empty(draft: Draft, row: Preview) -> str:
@@ -214,13 +214,13 @@ def delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
                 yield delete(draft, key)
     for key in list_keys(draft.state, "cluster_images", namespace):
         if (image := draft.state.cluster_images[key]).digest:
-            yield cluster_image.remove_name(draft, commands.RemoveImageName(namespace, image.name))
+            yield cluster_image.untag_image(draft, commands.RemoveImageName(namespace, image.name))
 
 
 def _release(draft: Draft, row: Preview) -> AnyOutcome:
     draft.put(replace(row, has_namespace=False))
     if draft.state.find_preview_tenant(row) is not None:
-        tenant.assign(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
+        tenant.assign_namespace(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
     own = draft.state.tenants.get(row.id)
     # Keep the tenant if an admin has given it other namespaces.
     if own is None or own.namespaces or own.labels.get(PREVIEW_LABEL) != row.stack:
@@ -228,6 +228,6 @@ def _release(draft: Draft, row: Preview) -> AnyOutcome:
     return tenant.delete(draft, commands.DeleteTenant(tenant_id=own.id))
 
 
-def _emit(draft: Draft, event_type: EventType, row: Preview) -> None:
+def _emit_preview_event(draft: Draft, event_type: EventType, row: Preview) -> None:
     about = {"name": row.id, "stack": row.stack, "number": row.request.number, "message": row.message}
     draft.emit(event_type, [f"preview/{row.id}"], **about)

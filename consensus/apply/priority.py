@@ -21,7 +21,7 @@ def create(draft: Draft, command: CreatePriorityClass) -> AnyOutcome:
     return Done()
 
 
-def _specs(state: State, priority_class: str) -> Iterator[WorkloadSpec]:
+def _list_candidate_specs(state: State, priority_class: str) -> Iterator[WorkloadSpec]:
     """Yield the specs that may use a priority class, including any that active deployments may apply or restore."""
     for table, lookup in lookups.BY_PRIORITY_CLASS.items():
         yield from (getattr(state, table)[key].spec for key in state.find(lookup, priority_class))
@@ -38,7 +38,9 @@ def delete(draft: Draft, command: DeletePriorityClass) -> AnyOutcome:
         return conflict(f"priority class {command.name!r} is built in")
     if command.name not in draft.state.priority_classes:
         return not_found("priority class", command.name)
-    users = sorted({spec.name for spec in _specs(draft.state, command.name) if spec.priority_class == command.name})
+    users = sorted(
+        {spec.name for spec in _list_candidate_specs(draft.state, command.name) if spec.priority_class == command.name}
+    )
     if users:
         return conflict(f"priority class {command.name!r} is used by {', '.join(users[:5])}")
     draft.delete(PriorityClass, command.name)

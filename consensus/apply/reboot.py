@@ -24,12 +24,12 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStatus, RebootStep
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.nodes.drain import count_available
+from consensus.queries.nodes.drain import count_serving_replicas
 from consensus.queries.nodes.reboots import count_complete_copies, find_reboot, find_running_reboot
 from consensus.queries.stacks.claims import CLUSTER
 from consensus.queries.stacks.operations import describe_wait, explain_refusal, list_node_conflicts
 
-_ALERT_ID = AlertKind.REBOOT_FAILED.id_of()
+_ALERT_ID = AlertKind.REBOOT_FAILED.get_lifecycle_id()
 _BY_USER = "a user has cancelled it"
 
 
@@ -41,11 +41,11 @@ def begin(draft: Draft, command: BeginReboot) -> AnyOutcome:
         if node_id not in draft.state.nodes:
             return not_found("node", node_id)
     reason = explain_refusal(draft.state, Step.CLUSTER_MAINTENANCE, CLUSTER)
-    if reason := reason or legacy_conflicts.explain_rebooting(draft.state):
+    if reason := reason or legacy_conflicts.explain_reboot_conflict(draft.state):
         return conflict(reason)
-    forget(draft)
+    delete_last_reboot(draft)
     run = RebootRun(
-        id=draft.mint(),
+        id=draft.generate_id(),
         node_ids=node_ids,
         accept_gap=command.accept_gap,
         timeout_s=command.timeout_s,
@@ -56,7 +56,7 @@ def begin(draft: Draft, command: BeginReboot) -> AnyOutcome:
     return Done()
 
 
-def forget(draft: Draft) -> None:
+def delete_last_reboot(draft: Draft) -> None:
     """Delete the record of the last rolling reboot, and its alert."""
     if (run := find_reboot(draft.state)) is not None:
         draft.delete(RebootRun, run.id)
@@ -71,7 +71,7 @@ def cancel(draft: Draft, command: CancelReboot) -> AnyOutcome:
             return alert.resolve(draft, ResolveAlert(_ALERT_ID))
         return conflict("no reboot is under way")
     if run.step.stage != "rebooting":
-        _restore(draft, run.step)
+        _undo_drain(draft, run.step)
         _finish(draft, run, "cancelled", _BY_USER)
     elif run.cancelling:
         _finish(draft, run, "cancelled", f"{_BY_USER}, and node {run.step.node_id} stays drained")
@@ -81,7 +81,7 @@ def cancel(draft: Draft, command: CancelReboot) -> AnyOutcome:
 
 
 def advance(draft: Draft, command: AdvanceReboot) -> AnyOutcome:
-    run = _find(draft, command.position)
+    run = _find_reboot_at_position(draft, command.position)
     if isinstance(run, Refusal):
         return run
     step = replace(run.step, since_s=draft.time_s)
@@ -99,7 +99,7 @@ def advance(draft: Draft, command: AdvanceReboot) -> AnyOutcome:
             remaining = {task.id: task.status.started_at_s for task in tasks if task.serving}
             step = replace(step, stage="rebooting", boot=command.boot, remaining=remaining)
         case "rebooting":
-            _restore(draft, step)
+            _undo_drain(draft, step)
             step = replace(step, stage="recovering")
             if run.cancelling:
                 _finish(draft, replace(run, step=step), "cancelled", _BY_USER)
@@ -113,8 +113,8 @@ def advance(draft: Draft, command: AdvanceReboot) -> AnyOutcome:
     return Done()
 
 
-def delay(draft: Draft, command: DelayReboot) -> AnyOutcome:
-    run = _find(draft, command.position)
+def record_wait_reason(draft: Draft, command: DelayReboot) -> AnyOutcome:
+    run = _find_reboot_at_position(draft, command.position)
     if isinstance(run, Refusal):
         return run
     draft.put(replace(run, message=command.message))
@@ -122,11 +122,11 @@ def delay(draft: Draft, command: DelayReboot) -> AnyOutcome:
 
 
 def end(draft: Draft, command: EndReboot) -> AnyOutcome:
-    run = _find(draft, command.position)
+    run = _find_reboot_at_position(draft, command.position)
     if isinstance(run, Refusal):
         return run
     if command.restores:
-        _restore(draft, run.step)
+        _undo_drain(draft, run.step)
     _finish(draft, run, command.status, command.message)
     if command.status == "failed":
         raised = Alert(
@@ -141,7 +141,7 @@ def end(draft: Draft, command: EndReboot) -> AnyOutcome:
     return Done()
 
 
-def _find(draft: Draft, position: RebootPosition) -> RebootRun | Refusal:
+def _find_reboot_at_position(draft: Draft, position: RebootPosition) -> RebootRun | Refusal:
     run = find_running_reboot(draft.state)
     if run is None or RebootPosition(run.id, run.step.node_id, run.step.stage) != position:
         return conflict("the reboot has gone on meanwhile")
@@ -161,12 +161,12 @@ def _drain(draft: Draft, step: RebootStep) -> RebootStep:
         stage="draining",
         was_in_maintenance=before.maintenance,
         was_draining=before.draining,
-        replicas={name: count_available(state, state.apps[name]) for name in apps},
+        replicas={name: count_serving_replicas(state, state.apps[name]) for name in apps},
         copies={volume: count_complete_copies(state, group) for group in groups for volume in group.volumes},
     )
 
 
-def _restore(draft: Draft, step: RebootStep) -> None:
+def _undo_drain(draft: Draft, step: RebootStep) -> None:
     """Undo the step's drain, unless a user has changed the node's availability since."""
     now = draft.state.nodes.get(step.node_id)
     if step.stage in ("draining", "rebooting") and now is not None and now.draining:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.apply.draft import MAX_IDEMPOTENCY_KEYS, Draft
 from consensus.commands import ClaimRequest, StoreResponses
-from consensus.model.origin import ONCE_TTL_S, StoredResponse, find_unexpired
+from consensus.model.origin import ONCE_TTL_S, StoredResponse, find_unexpired_record
 from consensus.outcomes import AnyOutcome, Done, conflict
 
 SMALL_BYTES = 1024
@@ -13,13 +13,13 @@ MAX_LARGE_BYTES = 8 << 20
 """Maximum total size of all responses larger than `SMALL_BYTES`."""
 
 
-def claim(draft: Draft, command: ClaimRequest) -> AnyOutcome:
+def claim_idempotency_key(draft: Draft, command: ClaimRequest) -> AnyOutcome:
     row = command.row
-    is_taken = find_unexpired(draft.state.responses, row.key, draft.time_s) not in (None, command.abandoned)
-    if is_taken or (not row.is_claim and find_unexpired(draft.state.once, row.key, draft.time_s) is not None):
+    is_taken = find_unexpired_record(draft.state.responses, row.key, draft.time_s) not in (None, command.abandoned)
+    if is_taken or (not row.is_claim and find_unexpired_record(draft.state.once, row.key, draft.time_s) is not None):
         return conflict("another request has this Idempotency-Key")
     draft.put(row)
-    _evict(draft, (row,))
+    _evict_old_responses(draft, (row,))
     return Done()
 
 
@@ -28,14 +28,14 @@ def store(draft: Draft, command: StoreResponses) -> AnyOutcome:
         if draft.state.responses.get(row.key) == row:
             draft.delete(StoredResponse, row.key)
     for row in command.responses:
-        known = find_unexpired(draft.state.responses, row.key, draft.time_s)
+        known = find_unexpired_record(draft.state.responses, row.key, draft.time_s)
         if known is None or known.is_claim:
             draft.put(row)
-    _evict(draft, command.responses)
+    _evict_old_responses(draft, command.responses)
     return Done()
 
 
-def _evict(draft: Draft, added: tuple[StoredResponse, ...]) -> None:
+def _evict_old_responses(draft: Draft, added: tuple[StoredResponse, ...]) -> None:
     rows = draft.state.responses
     is_full = len(rows) > MAX_IDEMPOTENCY_KEYS
     if not is_full and all(len(row.sealed) <= SMALL_BYTES for row in added):

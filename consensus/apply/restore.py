@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.apply import copy_record, legacy_conflicts, pipeline_run
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
-from consensus.apply.stack_migrations import skip_one_shots
+from consensus.apply.stack_migrations import mark_one_shots_completed
 from consensus.commands import (
     AdvanceRestore,
     BeginFetch,
@@ -24,20 +24,20 @@ from consensus.commands import (
     ReportHostPath,
 )
 from consensus.log.features import OPERATIONS, RESTIC_FORMAT, STACK_STATES, STARTABLE_SUCCESSORS
-from consensus.model.backup_selection import overlaps
+from consensus.model.backup_selection import paths_overlap
 from consensus.model.namespace import short
 from consensus.model.operation import Activity, Step
 from consensus.model.recovery_point import make_point_id
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.apps.dependencies import list_indirect_dependencies
+from consensus.queries.apps.dependencies import list_transitive_dependencies
 from consensus.queries.backups import restores
 from consensus.queries.stacks.adoptions import explain_adopting
 from consensus.queries.stacks.claims import Scope, list_claims, make_restore_scope
 from consensus.queries.stacks.operations import describe_wait, explain_refusal, find_restore_conflict
-from consensus.queries.stacks.stack_deploys import find_row
-from consensus.queries.stacks.stack_history import choose_position
+from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.stacks.stack_history import find_next_history_position
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, list_keys
@@ -67,7 +67,7 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     if row.has_only_paths and row.kind != "undo" and (reason := restores.explain_restoring(state, row.stack)):
         return conflict(reason)
     if row.lacks_data:
-        row = replace(row, spared=restores.list_spared(state, replace(row, contents=None)))
+        row = replace(row, spared=restores.list_untouched_workloads(state, replace(row, contents=None)))
     if last is not None and last.lacks_data:
         row = replace(row, lacks_data=True, spared=last.spared)
         last = update(draft, last, lacks_data=False)
@@ -77,7 +77,7 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     tokens = (make_point_id(draft.time_s, f"{row.id} {draft.index} {each.path}") for each in row.paths)
     row = replace(row, paths=tuple(replace(each, token=token) for each, token in zip(row.paths, tokens, strict=True)))
     if state.feature_level >= STACK_STATES:
-        row = replace(row, position=choose_position(state, row.stack))
+        row = replace(row, position=find_next_history_position(state, row.stack))
     draft.put(row)
     _mark_workloads_touched(draft, row.stack)
     for old in restores.list_restores(draft.state, row.stack)[:-KEPT_RESTORES]:
@@ -97,16 +97,18 @@ def explain_blocker(state: State, row: Restore) -> str:
             continue
         if volume.type != "local" or volume.snapshot:
             return f"volume {each.name!r} is no longer a writable local volume: delete it first"
-        if loading := legacy_conflicts.explain_loading(state, volume):
+        if loading := legacy_conflicts.explain_dump_load_conflict(state, volume):
             return f"{loading}: wait for its end"
     for other in (each for each in restores.list_open_restores(state) if each.stack != row.stack) if row.paths else ():
-        if shared := [own.path for own in row.paths for each in other.paths if overlaps(own.path, each.path)]:
+        if shared := [own.path for own in row.paths for each in other.paths if paths_overlap(own.path, each.path)]:
             return f"host path {shared[0]} is being restored for stack {other.stack!r}: wait for its end"
-    upgrades = (legacy_conflicts.explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
+    upgrades = (
+        legacy_conflicts.explain_upgrade_conflict(state, app) for app in list_keys(state, "databases", row.stack)
+    )
     return next(filter(None, upgrades), "")
 
 
-def find_open(draft: Draft, key: str, version: int | None = None) -> Restore | Refusal:
+def find_unfinished_restore(draft: Draft, key: str, version: int | None = None) -> Restore | Refusal:
     row = draft.state.restores.get(key)
     return conflict(_CHANGED) if row is None or row.status.is_final or version not in (None, row.version) else row
 
@@ -128,7 +130,7 @@ def _update_alert(draft: Draft, row: Restore) -> None:
 
     The stack stays stopped, and no other alert reports that, because its services count as suspended on purpose.
     """
-    first = min(row.volumes, key=lambda each: each.is_fetched and not each.awaits_load, default=None)
+    first = min(row.volumes, key=lambda each: each.is_fetched and not each.awaits_dump_load, default=None)
     if first is None or (volume := restores.find_volume(draft.state, row.stack, first.name)) is None:
         return
     if row.lacks_data:
@@ -143,7 +145,7 @@ def _mark_workloads_touched(draft: Draft, stack: str) -> None:
 
 
 def place(draft: Draft, command: PlaceRestore) -> AnyOutcome:
-    if isinstance(row := find_open(draft, command.id, command.version), Refusal):
+    if isinstance(row := find_unfinished_restore(draft, command.id, command.version), Refusal):
         return row
     # Keep the stored progress: nodes' reports do not bump the version, so the command's copy may be older.
     nodes = {each.name: each for each in row.volumes if each.node_id}
@@ -157,7 +159,7 @@ def place(draft: Draft, command: PlaceRestore) -> AnyOutcome:
 
 
 def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
-    if isinstance(row := find_open(draft, command.id, command.version), Refusal):
+    if isinstance(row := find_unfinished_restore(draft, command.id, command.version), Refusal):
         return row
     match row.status, command.status:
         case RestoreStatus.FETCHING, RestoreStatus.STOPPING if row.is_fetched:
@@ -171,7 +173,7 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
         case RestoreStatus.STARTING, RestoreStatus.SUCCEEDED:
             _end(draft, row, command.status, command.message)
             if row.kind == "cluster":
-                pipeline_run.resume_after_recovery(draft, row)
+                pipeline_run.redeploy_after_recovery(draft, row)
         case _, RestoreStatus.CANCELLED:
             _end(draft, row, command.status, command.message)
         case _, RestoreStatus.FAILED:
@@ -186,11 +188,11 @@ def _stop(draft: Draft, row: Restore) -> None:
 
     The specs stay unchanged, so a failed restore has nothing to revert.
     """
-    row = replace(row, spared=restores.list_spared(draft.state, row))
+    row = replace(row, spared=restores.list_untouched_workloads(draft.state, row))
     if draft.state.feature_level >= OPERATIONS:
         row = replace(row, has_stopped=True, warnings=(*row.warnings, *_warn_of_interruptions(draft.state, row)))
     row = update(draft, row, status=RestoreStatus.STOPPING, obstacle="")
-    for run_id in sorted({task.run for task in restores.list_held_tasks(draft.state, row)}):
+    for run_id in sorted({task.run for task in restores.list_tasks_to_stop(draft.state, row)}):
         if (run := draft.state.runs.get(run_id)) is not None and not run.status.finished:
             runs.finish(draft, run, JobRunStatus.STOPPED, "the stack is being restored")
 
@@ -210,13 +212,13 @@ def start_services(draft: Draft, row: Restore) -> None:
     if row.awaits_paths:
         update(draft, row, status=RestoreStatus.LOADING, lacks_data=True, loaders=())
         return
-    if not any(each.awaits_load for each in row.volumes):
+    if not any(each.awaits_dump_load for each in row.volumes):
         update(draft, row, status=RestoreStatus.STARTING, lacks_data=False, loaders=())
-        skip_one_shots(draft, row.stack, row.completed)
+        mark_one_shots_completed(draft, row.stack, row.completed)
         return
-    apps = (find_row(draft.state, "apps", row.stack, each.app) for each in row.volumes if each.source == "dump")
+    apps = (find_row_by_name(draft.state, "apps", row.stack, each.app) for each in row.volumes if each.source == "dump")
     keys = [app.name for app in apps if app is not None]
-    keys += [each.app for each in list_indirect_dependencies(draft.state, keys)]
+    keys += [each.app for each in list_transitive_dependencies(draft.state, keys)]
     update(draft, row, status=RestoreStatus.LOADING, lacks_data=True, loaders=tuple(sorted(set(map(short, keys)))))
 
 
@@ -228,7 +230,7 @@ def _fail(draft: Draft, row: Restore, message: str) -> None:
     is_loading = row.status is RestoreStatus.LOADING
     row = _end(draft, row, RestoreStatus.FAILED, message)
     if is_loading and row.previous is not None and not restores.explain_no_undo(draft.state, row):
-        begin(draft, BeginRestore(replace(restores.make_undo(draft.state, row, row.author), is_automatic=True)))
+        begin(draft, BeginRestore(replace(restores.make_undo_restore(draft.state, row, row.author), is_automatic=True)))
 
 
 def _end(draft: Draft, row: Restore, status: RestoreStatus, message: str) -> Restore:
@@ -252,7 +254,7 @@ def release(draft: Draft, command: ReleaseRestore) -> AnyOutcome:
 
 
 def begin_fetch(draft: Draft, command: BeginFetch) -> AnyOutcome:
-    if isinstance(row := find_open(draft, command.id), Refusal):
+    if isinstance(row := find_unfinished_restore(draft, command.id), Refusal):
         return row
     volume = row.find_volume(command.volume)
     if volume is not None and volume.engine_name == command.engine_name:
@@ -271,15 +273,15 @@ def begin_fetch(draft: Draft, command: BeginFetch) -> AnyOutcome:
     return Done()
 
 
-def report_fetch(draft: Draft, command: ReportFetch) -> AnyOutcome:
-    if isinstance(row := find_open(draft, command.id), Refusal):
+def record_fetch_progress(draft: Draft, command: ReportFetch) -> AnyOutcome:
+    if isinstance(row := find_unfinished_restore(draft, command.id), Refusal):
         return row
     volume = row.find_volume(command.volume)
     if volume is None or volume.engine_name != command.engine_name:
         return conflict(_CHANGED)
-    is_loading = row.status is RestoreStatus.LOADING and volume.awaits_load
+    is_loading = row.status is RestoreStatus.LOADING and volume.awaits_dump_load
     row = replace(row, warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))))
-    is_keeping = row.status is RestoreStatus.STOPPING and volume.awaits_excluded
+    is_keeping = row.status is RestoreStatus.STOPPING and volume.awaits_excluded_files
     if command.problem and (is_loading or is_keeping or not volume.is_fetched):
         _fail(draft, row, f"volume {volume.name}: {command.problem}")
     elif is_keeping and command.has_kept:
@@ -292,8 +294,8 @@ def report_fetch(draft: Draft, command: ReportFetch) -> AnyOutcome:
     return Done()
 
 
-def report_path(draft: Draft, command: ReportHostPath) -> AnyOutcome:
-    if isinstance(row := find_open(draft, command.id), Refusal):
+def record_host_path_progress(draft: Draft, command: ReportHostPath) -> AnyOutcome:
+    if isinstance(row := find_unfinished_restore(draft, command.id), Refusal):
         return row
     path = next((each for each in row.paths if each.token == command.token), None)
     stage = RestoreStatus.LOADING if command.is_applied else RestoreStatus.FETCHING
@@ -312,7 +314,7 @@ def report_path(draft: Draft, command: ReportHostPath) -> AnyOutcome:
     return Done()
 
 
-def track(draft: Draft) -> None:
+def delete_restores_of_empty_stacks(draft: Draft) -> None:
     """After an entry is applied, delete the restores of namespaces whose last app or job was deleted."""
     if not draft.state.restores:
         return
@@ -321,14 +323,14 @@ def track(draft: Draft) -> None:
         if table not in ("apps", "jobs") or key in getattr(draft.state, table):
             continue
         stack = find_namespace(draft.before, table, key) or ""
-        is_used = any(draft.state.get_members(lookups.IN_NAMESPACE[each], stack) for each in ("apps", "jobs"))
+        is_used = any(draft.state.get_indexed_keys(lookups.IN_NAMESPACE[each], stack) for each in ("apps", "jobs"))
         if not is_used and not any(
             ("restores", row.id) in written for row in restores.list_restores(draft.state, stack)
         ):
-            forget_stack(draft, stack)
+            delete_stack_restores(draft, stack)
 
 
-def forget_stack(draft: Draft, stack: str) -> None:
+def delete_stack_restores(draft: Draft, stack: str) -> None:
     """Cancel and delete the restores of a namespace."""
     for row in restores.list_restores(draft.state, stack):
         for each in row.staged_volumes:

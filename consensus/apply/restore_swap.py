@@ -27,7 +27,7 @@ from consensus.log.features import STACK_STATES
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
 from consensus.model.backup_policy import StackBackup, StackBackupSettings
-from consensus.model.backup_selection import split_choice
+from consensus.model.backup_selection import split_node_and_path
 from consensus.model.copy_record import Undo, copy_id
 from consensus.model.namespace import short
 from consensus.model.ownership import Person
@@ -37,7 +37,7 @@ from consensus.model.stack_contents import StackContents
 from consensus.model.volume import ServerAccess
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.backups import restores
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -46,24 +46,24 @@ _COPIED_TABLES = ("apps", "jobs", "services", "volumes", "secrets", "config_file
 
 
 def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
-    if isinstance(row := restore.find_open(draft, command.id, command.version), Refusal):
+    if isinstance(row := restore.find_unfinished_restore(draft, command.id, command.version), Refusal):
         return row
     if row.kind != "cluster" and (obstacle := restore.explain_blocker(draft.state, row)):
         return conflict(obstacle)
     draft.put(replace(row, is_swapping=True))
     # End any rollouts: they, or their automatic rollback, would run other code on the restored data.
     reason = f"superseded by restore {row.number}"
-    stack_deploy.supersede(draft, row.stack, reason, row.number)
+    stack_deploy.fail_deploy_for_restore(draft, row.stack, reason, row.number)
     for key in list_keys(draft.state, "apps", row.stack):
         if short(key) not in row.spared:
-            rollout.abandon(draft, draft.state.apps[key], reason)
+            rollout.abandon_deployments(draft, draft.state.apps[key], reason)
     if row.contents is None:
         return Done()
     if row.stack in draft.state.last_deploys:
         draft.delete(StackCheckpoint, row.stack)
     for each in row.volumes:
         # The restored data may be from another major version, which its server will report.
-        database.forget_volume(draft, restores.find_volume_key(draft.state, row.stack, each.name))
+        database.reset_for_deleted_volume(draft, restores.find_volume_key(draft.state, row.stack, each.name))
     return _tag_images(draft, row.contents.objects) or Done()
 
 
@@ -73,28 +73,30 @@ def _tag_images(draft: Draft, wanted: StackContents) -> Refusal | None:
         if version is None or (present is not None and present.digest == version.digest):
             continue
         # The image is missing only in a dry run, which does not load it.
-        held = draft.state.find_held_image(restores.name_by_digest(image, version), wanted.namespace) or version
+        held = (
+            draft.state.find_held_image(restores.format_digest_reference(image, version), wanted.namespace) or version
+        )
         if isinstance(outcome := cluster_image.push(draft, PushImage(wanted.namespace, image.name, held)), Refusal):
             return outcome
     return None
 
 
 def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
-    if isinstance(row := restore.find_open(draft, command.id), Refusal):
+    if isinstance(row := restore.find_unfinished_restore(draft, command.id), Refusal):
         return row
     if row.status is not RestoreStatus.STOPPING or not row.is_swapping or restores.list_running_tasks(draft.state, row):
         return conflict("the stack has not stopped")
-    if problem := next(filter(None, (_explain_unusable(draft.state, row, each) for each in row.volumes)), ""):
+    if problem := next(filter(None, (_explain_unusable_data(draft.state, row, each) for each in row.volumes)), ""):
         return conflict(problem)
-    for task in restores.list_held_tasks(draft.state, row):
+    for task in restores.list_tasks_to_stop(draft.state, row):
         forget(draft, task, recreate=False)
     volumes = tuple(_swap_volume(draft, row, each) for each in row.volumes)
     if row.contents is not None:
-        _restore_records(draft, row.contents.objects)
+        _restore_internal_state(draft, row.contents.objects)
         _restore_backup_settings(draft, row, row.contents.objects)
-        _restore_restrictions(draft, row.contents.objects)
+        _restore_permission_limits(draft, row.contents.objects)
     for key in list_keys(draft.state, "apps", row.stack):
-        _move_global_slots(draft, key)
+        _rekey_global_app_slots(draft, key)
     for old in restores.list_restores(draft.state, row.stack):
         if old.previous is not None:
             draft.put(replace(old, previous=None))
@@ -109,19 +111,19 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         is_swapping=False,
         swapped_at_s=draft.time_s,
         warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))),
-        completed=() if row.contents is None else _list_skipped(row, row.contents.objects),
+        completed=() if row.contents is None else _list_skipped_one_shots(row, row.contents.objects),
     )
     if row.kind == "clone" and draft.state.feature_level >= STACK_STATES:
-        _record_copies(draft, row.stack)
+        _record_cloned_objects(draft, row.stack)
     restore.start_services(draft, swapped)
     if row.contents is not None:
-        rendering = edited_contents.renumber_contents(draft.state, row.stack, row.contents.objects)
+        rendering = edited_contents.renumber_restored_versions(draft.state, row.stack, row.contents.objects)
         stack_rendering.restore_rendering(draft, row.stack, rendering)
         stack_state.record_restore(draft, swapped, row.contents.objects.deploy)
     return Done()
 
 
-def _record_copies(draft: Draft, namespace: str) -> None:
+def _record_cloned_objects(draft: Draft, namespace: str) -> None:
     def list_new(table: str) -> tuple[str, ...]:
         old = getattr(draft.before, table)
         # Images are loaded before the swap, but only get their names during it.
@@ -133,7 +135,7 @@ def _record_copies(draft: Draft, namespace: str) -> None:
         draft.put(replace(clone, copied={table: list_new(table) for table in _COPIED_TABLES}))
 
 
-def _list_skipped(row: Restore, wanted: StackContents) -> tuple[str, ...]:
+def _list_skipped_one_shots(row: Restore, wanted: StackContents) -> tuple[str, ...]:
     """Return the one-shot services that need not run again after the restore.
 
     A one-shot that writes to a volume without restored data must run.
@@ -144,13 +146,13 @@ def _list_skipped(row: Restore, wanted: StackContents) -> tuple[str, ...]:
     return tuple(sorted({*row.completed, *(spec.name for spec in specs if empty.isdisjoint(spec.written_volumes))}))
 
 
-def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:
+def _explain_unusable_data(state: State, row: Restore, new: VolumeRestore) -> str:
     volume = restores.find_volume(state, row.stack, new.name)
     if volume is None or volume.type != "local":
         return f"volume {new.name!r} was deleted"
     if is_lost_or_removed(state, new.node_id):
         return f"node {new.node_id}, which has the restored data of volume {new.name!r}, is unreachable"
-    if new.awaits_excluded:
+    if new.awaits_excluded_files:
         return f"the restored data of volume {new.name!r} still lacks the excluded files"
     key = copy_id(new.engine_name)
     if key in state.discarded_copies or (new.source == "kept" and key not in state.kept_copies):
@@ -165,7 +167,9 @@ def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestor
     order = Undo(cause=f"restore {row.number} of the stack", index=0 if row.lacks_data else draft.index)
     volume_data.swap(draft, volume, new.node_id, new.engine_name, order)
     # A restore test of a stack that cannot start only checks its dumps, which the fetch has already done.
-    is_loaded = row.kind == "test" and new.source == "dump" and not find_row(draft.state, "apps", row.stack, new.app)
+    is_loaded = (
+        row.kind == "test" and new.source == "dump" and not find_row_by_name(draft.state, "apps", row.stack, new.app)
+    )
     had_data = live is not None and live.status == "present"
     return replace(new, kept_copy=copy_id(live.engine_name) if live and had_data else "", is_loaded=is_loaded)
 
@@ -177,17 +181,17 @@ def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) 
     backup.
     """
     restored = {each.path for each in row.paths if row.author is not None}
-    include = tuple(each for each in wanted.backup_settings.include or () if split_choice(each)[1] in restored)
+    include = tuple(each for each in wanted.backup_settings.include or () if split_node_and_path(each)[1] in restored)
     settings = replace(wanted.backup_settings, include=include or UNSET)
     if wanted.namespace not in draft.state.stack_backups and settings != StackBackupSettings():
         person = Person(user_id=row.author.person.user_id) if include and row.author is not None else None
         draft.put(StackBackup(stack=wanted.namespace, settings=settings, included_by=person))
 
 
-def _restore_records(draft: Draft, wanted: StackContents) -> None:
+def _restore_internal_state(draft: Draft, wanted: StackContents) -> None:
     """Restore the state that no API request can set, such as domain pages and stopped or paused flags."""
     for name in sorted(wanted.apps):
-        if (app := find_row(draft.state, "apps", wanted.namespace, name)) is None:
+        if (app := find_row_by_name(draft.state, "apps", wanted.namespace, name)) is None:
             continue
         if name in wanted.pages and app.name not in draft.before.apps:
             pages = {domain: page for domain, page in wanted.pages[name].items() if domain in app.spec.domains}
@@ -197,21 +201,21 @@ def _restore_records(draft: Draft, wanted: StackContents) -> None:
         elif app.spec.is_global and app.name in draft.state.stopped_apps:
             draft.delete(StoppedApp, app.name)
         if name in wanted.anonymous_volumes:
-            _restore_slots(draft, app, wanted)
+            _restore_anonymous_volumes(draft, app, wanted)
     for name, saved in sorted(wanted.volume_policies.items()):
         policy = draft.state.volume_policies.get(restores.find_volume_key(draft.state, wanted.namespace, name))
         if policy is not None and policy.volume not in draft.before.volumes:
             draft.put(replace(policy, auto_copies=saved.auto_copies))
     for name in wanted.paused:
-        if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
+        if (job := find_row_by_name(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
             draft.put_job(replace(job, is_paused=True))
 
 
-def _restore_restrictions(draft: Draft, wanted: StackContents) -> None:
+def _restore_permission_limits(draft: Draft, wanted: StackContents) -> None:
     for name in wanted.confined:
-        if (app := find_row(draft.state, "apps", wanted.namespace, name)) is not None:
+        if (app := find_row_by_name(draft.state, "apps", wanted.namespace, name)) is not None:
             draft.put_app(replace(app, confined=True))
-        if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None:
+        if (job := find_row_by_name(draft.state, "jobs", wanted.namespace, name)) is not None:
             draft.put_job(replace(job, confined=True))
     for name in wanted.guarded:
         volume = restores.find_volume(draft.state, wanted.namespace, name)
@@ -219,7 +223,7 @@ def _restore_restrictions(draft: Draft, wanted: StackContents) -> None:
             draft.put(replace(volume, access=ServerAccess(options_sealed=volume.mount_options_sealed, guarded=True)))
 
 
-def _restore_slots(draft: Draft, app: App, wanted: StackContents) -> None:
+def _restore_anonymous_volumes(draft: Draft, app: App, wanted: StackContents) -> None:
     def resolve(mounts: tuple[AnonymousMount, ...]) -> tuple[AnonymousMount, ...]:
         found = ((each, restores.find_volume(draft.state, wanted.namespace, short(each.volume))) for each in mounts)
         return tuple(replace(each, volume=volume.name) for each, volume in found if volume and volume.type == "local")
@@ -230,7 +234,7 @@ def _restore_slots(draft: Draft, app: App, wanted: StackContents) -> None:
     draft.put(replace(known, slots=known.slots | slots))
 
 
-def _move_global_slots(draft: Draft, app: str) -> None:
+def _rekey_global_app_slots(draft: Draft, app: str) -> None:
     """Reassign a global app's anonymous volumes to the nodes that their data was restored to.
 
     A global app's replica slots are keyed by node name.

@@ -13,7 +13,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
 from consensus.model.image_update import RolledBackImages
-from consensus.queries.apps.image_updates import list_rolled_back
+from consensus.queries.apps.image_updates import list_rolled_back_digests
 
 MAX_KEPT_DIGESTS = 20
 
@@ -23,12 +23,12 @@ def record_rollback(draft: Draft, abandoned: Iterable[AppSpec], restored: AppSpe
     _record(draft, [found.digest for spec in abandoned for found in digests_by_image(spec).values()], restored)
 
 
-def record_update(draft: Draft, app: App, target: AppSpec) -> None:
+def record_if_reverting(draft: Draft, app: App, target: AppSpec) -> None:
     """Record the abandoned digests if a starting deployment returns to an earlier digest.
 
     `app rollback` and a stack's rollback are deployments of this kind.
     """
-    running, known = digests_by_image(app.spec), list_rolled_back(draft.state, app.name)
+    running, known = digests_by_image(app.spec), list_rolled_back_digests(draft.state, app.name)
     abandoned = []
     for tag, found in digests_by_image(target).items():
         if tag in running and found.digest not in (running[tag].digest, *known):
@@ -40,7 +40,7 @@ def record_update(draft: Draft, app: App, target: AppSpec) -> None:
 
 def _record(draft: Draft, abandoned: Iterable[str], target: AppSpec) -> None:
     known, wanted = (
-        list_rolled_back(draft.state, target.name),
+        list_rolled_back_digests(draft.state, target.name),
         {each.digest for each in digests_by_image(target).values()},
     )
     digests = tuple(each for each in dict.fromkeys((*known, *abandoned)) if each and each not in wanted)[

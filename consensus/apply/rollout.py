@@ -12,11 +12,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.apply import rolled_back_images, update_snapshot
-from consensus.apply.data_pins import pinned, without_live_pins
+from consensus.apply.data_pins import pin_versions, unpin_live_updated_mounts
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import create_app_services, delete_unused_services
-from consensus.apply.task import restore_completion, restore_failure, retire
+from consensus.apply.task import mark_app_failed, restore_completion, retire
 from consensus.apply.volume import ensure_volumes
 from consensus.log.features import (
     ENDING_APPS,
@@ -35,11 +35,11 @@ from consensus.model.event import EventType
 from consensus.model.image import image_fields
 from consensus.model.run import JobRunStatus
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
-from consensus.queries.apps.awaited_ports import moves_route
+from consensus.queries.apps.awaited_ports import routes_to_new_port
 from consensus.queries.apps.dependencies import is_one_shot
-from consensus.queries.apps.followed_apps import record_followed
+from consensus.queries.apps.followed_apps import record_dependency_versions
 from consensus.queries.apps.singletons import is_singleton
-from consensus.queries.stacks.migrations import keeps_result, needs_request
+from consensus.queries.stacks.migrations import needs_explicit_rerun, reruns_only_on_request
 from consensus.queries.stacks.operations import find_rollout_conflict
 from consensus.queries.stacks.stack_state import has_succeeded
 from consensus.store.anonymous_volumes import list_inherited_mounts
@@ -70,12 +70,12 @@ _WITH_LIVE_PINS = ("secrets", "configs", "init_containers", "sidecars")
 """The spec fields that can hold secret and config versions which change without replacing replicas."""
 
 
-def target_spec(app: App, deployment: Deployment) -> AppSpec:
+def compute_target_spec(app: App, deployment: Deployment) -> AppSpec:
     """Return the app's spec after the deployment: a whole new spec, or the current one with the changes applied."""
     change, versions = deployment.change, deployment.data_versions
     if change.spec is not None:
         # A rollback to an earlier revision keeps that revision's pinned versions.
-        return pinned(replace(change.spec, replicas=deployment.replicas), versions)
+        return pin_versions(replace(change.spec, replicas=deployment.replicas), versions)
     spec = replace(app.spec, replicas=deployment.replicas)
     if change.image is not None:
         spec = replace(spec, **image_fields(change))
@@ -83,12 +83,12 @@ def target_spec(app: App, deployment: Deployment) -> AppSpec:
         spec = replace(spec, env={**spec.env, **change.environment})
     if change.labels is not None:
         spec = replace(spec, labels={**spec.labels, **change.labels})
-    return pinned(spec, versions, renew=True, by_user=not deployment.reason)
+    return pin_versions(spec, versions, renew=True, by_user=not deployment.reason)
 
 
-def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
+def compute_new_revision_specs(app: App, deployment: Deployment) -> list[AppSpec]:
     """Return the specs of the deployment's new revisions: one, or one per variant of an A/B test."""
-    target = target_spec(app, deployment)
+    target = compute_target_spec(app, deployment)
     if isinstance(deployment.strategy, ABTesting):
         return [replace(target, **image_fields(variant)) for variant in deployment.strategy.variants]
     return [target]
@@ -97,25 +97,25 @@ def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
 def are_replicas_compatible(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Whether replicas of one spec are also valid replicas of the other."""
     same = {name: getattr(one, name) for name in _IN_PLACE_FIELDS}
-    if (state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(state, one.ports, other.ports)) or (
-        state.feature_level >= STACK_SETTINGS and _differ_only_for_routes(state, one, other)
+    if (state.feature_level >= PUBLISH_MODES and _differ_only_in_publishing(state, one.ports, other.ports)) or (
+        state.feature_level >= STACK_SETTINGS and _differ_only_in_route_ports(state, one, other)
     ):
         same["ports"] = one.ports
-    return without_live_pins(one) == without_live_pins(replace(other, **same))
+    return unpin_live_updated_mounts(one) == unpin_live_updated_mounts(replace(other, **same))
 
 
-def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
+def can_update_in_place(state: State, before: AppSpec, after: AppSpec) -> bool:
     """Return whether the spec can change in place, without replacing the replicas.
 
     Moving a route to another port needs new replicas, so that the route keeps using the old port until they listen on
     the new one.
     """
     return are_replicas_compatible(state, before, after) and not (
-        state.feature_level >= MEASURED_STATES and moves_route(before, after)
+        state.feature_level >= MEASURED_STATES and routes_to_new_port(before, after)
     )
 
 
-def _differ_only_for_routes(state: State, one: AppSpec, other: AppSpec) -> bool:
+def _differ_only_in_route_ports(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Return whether a stack service's ports differ only by ports that its routes added implicitly.
 
     This is harmless only on Docker nodes, whose containers are reachable on all ports. The process engine assigns each
@@ -130,7 +130,7 @@ def _differ_only_for_routes(state: State, one: AppSpec, other: AppSpec) -> bool:
     return all(node is not None and node.facts.engine == "docker" for node in nodes)
 
 
-def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:
+def _differ_only_in_publishing(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:
     """Return whether the ports differ only in how the nodes publish them, which containers cannot see."""
     moves = state.feature_level >= WHOLE_DEPLOYS
     return len(before) == len(after) and all(
@@ -145,7 +145,7 @@ def is_only_monitoring(state: State, deployment: Deployment) -> bool:
         return False
     hooks = deployment.strategy.hooks
     if hooks is not None and hooks.post is not None and "post" not in deployment.skipped_hooks:
-        run_id = deployment.run_of_hook("post")
+        run_id = deployment.find_hook_run_id("post")
         run = None if run_id is None else state.runs.get(run_id)
         if run_id is None or (run is not None and run.status is not JobRunStatus.SUCCEEDED):
             return False
@@ -162,15 +162,15 @@ def put_deployment(draft: Draft, deployment: Deployment, **changes: Any) -> Depl
 
 def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     """Start a deployment with its pre hook, or else its first step. The app keeps its spec until promotion."""
-    deployment = replace(_with_image(app, deployment), replicas=_replicas(app, deployment))
-    specs = new_specs(app, deployment)
-    same = len(specs) == 1 and keeps_replicas(draft.state, app.spec, specs[0])
-    if deployment.reason and deployment.change == Change() and keeps_result(draft.state, app):
+    deployment = replace(_with_target_image(app, deployment), replicas=_compute_target_replicas(app, deployment))
+    specs = compute_new_revision_specs(app, deployment)
+    same = len(specs) == 1 and can_update_in_place(draft.state, app.spec, specs[0])
+    if deployment.reason and deployment.change == Change() and reruns_only_on_request(draft.state, app):
         # A finished one-shot only needs the new secret and config versions for its next run. Drop the hooks, which
         # would be part of a run.
         deployment, same = replace(deployment, strategy=RollingUpdate()), True
     requested = deployment.strategy
-    if not same and must_roll(draft.state, app, specs[0], requested):
+    if not same and needs_rolling_update(draft.state, app, specs[0], requested):
         deployment = replace(deployment, strategy=_as_rolling_update(requested))
     if draft.state.feature_level >= ENDING_APPS and isinstance(deployment.strategy, RollingUpdate | Simple):
         deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
@@ -180,7 +180,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         deployment = replace(deployment, strategy=replace(strategy, order="stop-first"))
     hooks = deployment.strategy.hooks
     is_migration = hooks is not None and hooks.pre is not None and not deployment.reason
-    if app.standby is not None and not same and _returns_to_standby(draft, app, deployment, specs[0]):
+    if app.standby is not None and not same and _can_reuse_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
         deployment = replace(deployment, forgiven=_retire_broken_replicas(draft, app, app.standby.revision))
         app = replace(app, standby=Standby(app.standby.revision, deployment.replicas))
@@ -194,8 +194,8 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
         ensure_volumes(draft, spec)
-    rolled_back_images.record_update(draft, app, specs[0])
-    app = record_followed(draft.state, app, specs[0], starts=not same)
+    rolled_back_images.record_if_reverting(draft, app, specs[0])
+    app = record_dependency_versions(draft.state, app, specs[0], starts=not same)
     app = replace(app, rollout=deployment.id, data_versions=deployment.data_versions)
     draft.put_app(app)
     deployment = put_deployment(
@@ -211,7 +211,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         steps=count_steps(deployment.strategy, app.spec.replicas),
         message="",
     )
-    emit(draft, EventType.DEPLOYMENT_STARTED, deployment)
+    emit_deployment_event(draft, EventType.DEPLOYMENT_STARTED, deployment)
     if requested.manual and not deployment.strategy.manual:
         message = "the new replicas need the anonymous volumes of the old ones; promote the deployment to replace these"
         return put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=message)
@@ -230,7 +230,7 @@ def _request_snapshots(
 
     Automatic deployments for new secrets and configs request no new snapshots.
     """
-    list_volumes = update_snapshot.list_reached_volumes if hook else update_snapshot.list_covered_volumes
+    list_volumes = update_snapshot.list_pre_hook_snapshot_volumes if hook else update_snapshot.list_volumes_to_snapshot
     volumes = list_volumes(draft.state, app, specs)
     earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
     is_repair = bool(volumes) and (
@@ -238,12 +238,12 @@ def _request_snapshots(
     )
     for volume in volumes:
         if deployment.reason:
-            update_snapshot.extend_due(draft, volume, app, revisions)
+            update_snapshot.extend_pending_snapshot(draft, volume, app, revisions)
         else:
             update_snapshot.request_snapshot(draft, volume, app, revisions, is_repair=is_repair, hook=hook)
 
 
-def must_roll(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
+def needs_rolling_update(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
     """Return whether `strategy` must be replaced by a rolling update.
 
     That is the case if the strategy would run old and new replicas at the same time, but the new replicas must inherit
@@ -261,10 +261,10 @@ def _as_rolling_update(strategy: Strategy) -> RollingUpdate:
     """
     common = {name: getattr(strategy, name) for name in BaseStrategy.__struct_fields__}
     common["progress_deadline"] = f"{strategy.progress_deadline_s:f}s"
-    return RollingUpdate(**common, monitor=f"{strategy.hold_s:f}s" if strategy.hold_s else None)
+    return RollingUpdate(**common, monitor=f"{strategy.step_pause_s:f}s" if strategy.step_pause_s else None)
 
 
-def _returns_to_standby(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> bool:
+def _can_reuse_standby(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> bool:
     """Return whether this blue-green deployment of `spec` can reuse the standby replicas of the previous deployment."""
     if not isinstance(deployment.strategy, BlueGreen) or draft.state.feature_level < RETURNS_TO_STANDBY:
         return False
@@ -287,22 +287,22 @@ def _retire_broken_replicas(draft: Draft, app: App, revision: int) -> int:
     return sum(task.serving for task in failing)
 
 
-def _replicas(app: App, deployment: Deployment) -> int:
+def _compute_target_replicas(app: App, deployment: Deployment) -> int:
     """Return the replica count after the deployment.
 
     The current count stays if the change does not set one, or if the app is autoscaled both before and after.
     """
-    change, target = deployment.change, target_spec(app, deployment)
+    change, target = deployment.change, compute_target_spec(app, deployment)
     autoscaled = target.autoscale is not None and app.spec.autoscale is not None
     unchanged = change.replicas is None and (change.spec is None or autoscaled)
     return target.sized(app.spec.replicas if unchanged else deployment.replicas).replicas
 
 
-def _with_image(app: App, deployment: Deployment) -> Deployment:
+def _with_target_image(app: App, deployment: Deployment) -> Deployment:
     """Return `deployment` with the image of its new spec. An A/B test gets its winner's image later."""
     if isinstance(deployment.strategy, ABTesting):
         return deployment
-    target = target_spec(app, deployment)
+    target = compute_target_spec(app, deployment)
     return replace(deployment, image=target.image, image_digest=target.image_digest)
 
 
@@ -313,7 +313,7 @@ def start(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     deployment = put_deployment(draft, deployment, step=1, step_at_s=draft.time_s, message="")
     if deployment.in_place:
         deployment = promote_spec(draft, app, deployment)
-    emit(draft, EventType.DEPLOYMENT_STEP, deployment)
+    emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return deployment
 
 
@@ -338,7 +338,7 @@ def promote_spec(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place and deployment.strategy.keep_old_s > 0:
         standby = Standby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
     if deployment.in_place:
-        target = target_spec(app, deployment)
+        target = compute_target_spec(app, deployment)
         spec = replace(spec, **{name: getattr(target, name) for name in (*_IN_PLACE_FIELDS, *_WITH_LIVE_PINS, "ports")})
     app = replace(app, standby=standby)
     reason = f"{deployment.id}: {deployment.reason or spec.image}"
@@ -410,16 +410,16 @@ def begin_rollback(draft: Draft, app: App, deployment: Deployment, reason: str) 
         if is_recorded and not deployment.in_place:
             if has_succeeded(draft.state, app):
                 restore_completion(draft, app)
-            elif deployment.one_shot and needs_request(draft.state, app):
-                restore_failure(draft, app)
-        return _put_rolling_back(draft, deployment, reason)
+            elif deployment.one_shot and needs_explicit_rerun(draft.state, app):
+                mark_app_failed(draft, app)
+        return _mark_rolling_back(draft, deployment, reason)
     old = deployment.old_revision
     standby = Standby(deployment.new_revision, 0, 0.0) if _can_standby_take_over(draft, app, deployment) else None
     spec = draft.state.specs[app.name, old]
     spec = spec.sized(_replicas_after_rollback(app, deployment, spec))
     ensure_volumes(draft, spec)
     app = replace(app, rollout=deployment.id, standby=standby)
-    deployment = _put_rolling_back(draft, deployment, reason)
+    deployment = _mark_rolling_back(draft, deployment, reason)
     same = deployment.new_revision == app.revision and are_replicas_compatible(draft.state, app.spec, spec)
     set_spec(draft, app, spec, app.revision if same else old, f"{deployment.id} rolled back")
     return deployment
@@ -444,7 +444,7 @@ def _replicas_after_rollback(app: App, deployment: Deployment, spec: AppSpec) ->
     return app.spec.replicas if autoscaled or scaled_since or spec.is_global else deployment.previous_replicas
 
 
-def _put_rolling_back(draft: Draft, deployment: Deployment, reason: str) -> Deployment:
+def _mark_rolling_back(draft: Draft, deployment: Deployment, reason: str) -> Deployment:
     return put_deployment(
         draft,
         deployment,
@@ -475,20 +475,22 @@ def scale_deployment(draft: Draft, app: App, replicas: int) -> None:
         draft.put_app(replace(app, standby=replace(standby, replicas=replicas)))
 
 
-def complete_at_once(draft: Draft, app: App, deployment: Deployment) -> None:
+def apply_spec_without_rollout(draft: Draft, app: App, deployment: Deployment) -> None:
     """Give an app without replicas its new spec, without hooks, snapshots or an automatic rollback."""
-    spec = target_spec(app, deployment).sized(deployment.replicas)
+    spec = compute_target_spec(app, deployment).sized(deployment.replicas)
     revision, app = draft.put_spec(spec), replace(app, data_versions=deployment.data_versions)
     ensure_volumes(draft, spec)
     # Otherwise an automatic image update would repeat the migration that the restore has undone.
-    rolled_back_images.record_update(draft, app, spec)
-    before = set_spec(draft, record_followed(draft.state, app, spec), spec, revision, f"restored: {spec.image}")
+    rolled_back_images.record_if_reverting(draft, app, spec)
+    before = set_spec(
+        draft, record_dependency_versions(draft.state, app, spec), spec, revision, f"restored: {spec.image}"
+    )
     done = replace(deployment, started_at_s=draft.time_s, old_revision=before, new_revisions=(revision,), promoted=True)
     done = finish(draft, draft.state.apps[app.name], done, DeploymentStatus.COMPLETED, "restored with its data")
-    emit(draft, EventType.DEPLOYMENT_COMPLETED, done)
+    emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, done)
 
 
-def abandon(draft: Draft, app: App, message: str) -> None:
+def abandon_deployments(draft: Draft, app: App, message: str) -> None:
     """End the deployments of an app that has no replicas, keeping its current spec."""
     running = draft.state.find_deployment(app)
     fail_unfinished_deployments(draft, app, message)
@@ -507,10 +509,10 @@ def fail_unfinished_deployments(draft: Draft, app: App, message: str = "the app 
             failed = put_deployment(
                 draft, deployment, status=DeploymentStatus.FAILED, completed_at_s=draft.time_s, message=message
             )
-            emit(draft, EventType.DEPLOYMENT_FAILED, failed)
+            emit_deployment_event(draft, EventType.DEPLOYMENT_FAILED, failed)
 
 
-def emit(draft: Draft, event_type: EventType, deployment: Deployment, **more: Any) -> None:
+def emit_deployment_event(draft: Draft, event_type: EventType, deployment: Deployment, **more: Any) -> None:
     about = {
         "id": deployment.id,
         "deployment_id": deployment.id,

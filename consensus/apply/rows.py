@@ -22,7 +22,7 @@ def create(draft: Draft, command: CreateRow[Any]) -> AnyOutcome:
     if key in getattr(draft.state, table.name):
         return conflict(f"{_resource_type_name(table)} {key!r} already exists")
     draft.put(command.row)
-    return _done(draft, table, key, "created")
+    return _emit_change_and_succeed(draft, table, key, "created")
 
 
 def update(draft: Draft, command: UpdateRow[Any]) -> AnyOutcome:
@@ -31,7 +31,7 @@ def update(draft: Draft, command: UpdateRow[Any]) -> AnyOutcome:
     if key not in getattr(draft.state, table.name):
         return not_found(_resource_type_name(table), key)
     draft.put(command.row)
-    return _done(draft, table, key, "updated")
+    return _emit_change_and_succeed(draft, table, key, "updated")
 
 
 def delete(draft: Draft, command: DeleteRow[Any]) -> AnyOutcome:
@@ -39,7 +39,7 @@ def delete(draft: Draft, command: DeleteRow[Any]) -> AnyOutcome:
     if command.name not in getattr(draft.state, table.name):
         return not_found(_resource_type_name(table), command.name)
     draft.delete(table.row, command.name)
-    return _done(draft, table, command.name, "deleted")
+    return _emit_change_and_succeed(draft, table, command.name, "deleted")
 
 
 def _resource_type_name(table: Table) -> str:
@@ -47,7 +47,7 @@ def _resource_type_name(table: Table) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", table.row.__name__).lower()
 
 
-def _done(draft: Draft, table: Table, key: str, change: str) -> Done:
+def _emit_change_and_succeed(draft: Draft, table: Table, key: str, change: str) -> Done:
     """Return `Done`, after emitting the change's event, such as ``config_created``, if the table has a `kind`."""
     if table.kind:
         draft.emit(EventType(f"{table.kind.replace('-', '_')}_{change}"), [f"{table.kind}/{key}"], name=key)

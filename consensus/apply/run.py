@@ -38,7 +38,7 @@ def begin(
     If `alone` is true, creating the tasks waits until the containers of the owner's earlier runs have ended.
     """
     run = Run(
-        id=f"{short(owner)}-{draft.mint()}",
+        id=f"{short(owner)}-{draft.generate_id()}",
         owner=owner,
         revision=revision,
         policy=policy,
@@ -47,17 +47,17 @@ def begin(
         scheduled_at_s=scheduled_at_s,
         created_at_s=draft.time_s,
     )
-    if alone and draft.state.list_blocking_tasks(run):
+    if alone and draft.state.list_earlier_unfinished_tasks(run):
         run = replace(run, free_at_s=float("inf"), message="waits until the containers of the run before have ended")
     draft.put_run(run)
-    emit(draft, EventType.RUN_STARTED, run)
+    emit_run_event(draft, EventType.RUN_STARTED, run)
     return run, attempt(draft, run, list(range(1, min(policy.parallelism, policy.completions) + 1)))
 
 
 def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
     """Create a task for each of `slots` that has neither an active task nor a successful task."""
     if run.waits:
-        if draft.state.list_blocking_tasks(run):
+        if draft.state.list_earlier_unfinished_tasks(run):
             return []
         run = replace(run, free_at_s=draft.time_s, message="")
         draft.put_run(run)
@@ -68,7 +68,7 @@ def attempt(draft: Draft, run: Run, slots: list[int]) -> list[Task]:
             continue
         taken.add(slot)
         task = Task(
-            id=f"{short(run.owner)}.{slot}.{draft.mint()}",
+            id=f"{short(run.owner)}.{slot}.{draft.generate_id()}",
             app=run.owner,
             slot=slot,
             revision=run.revision,
@@ -135,7 +135,7 @@ def finish(draft: Draft, run: Run, status: JobRunStatus, message: str) -> None:
     for task in draft.state.list_run_tasks(run):
         if not task.is_ended_attempt:
             stop(draft, task)
-    emit(draft, _EVENTS[status], run)
+    emit_run_event(draft, _EVENTS[status], run)
 
 
 def stop(draft: Draft, task: Task) -> None:
@@ -146,7 +146,7 @@ def stop(draft: Draft, task: Task) -> None:
         draft.put_task(replace(task, desired_state=DesiredState.STOPPED))
 
 
-def emit(draft: Draft, event_type: EventType, run: Run, **more: Any) -> None:
+def emit_run_event(draft: Draft, event_type: EventType, run: Run, **more: Any) -> None:
     about = {
         "id": run.id,
         "run_id": run.id,

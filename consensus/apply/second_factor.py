@@ -16,7 +16,7 @@ from consensus.commands import (
     ReplaceRecoveryCodes,
     UseCode,
 )
-from consensus.model.second_factor import Proof, SecondFactor, compute_wait_s
+from consensus.model.second_factor import Proof, SecondFactor, compute_lockout_s
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, conflict, not_found
 from consensus.queries.security.two_factor import find_second_factor
 
@@ -35,7 +35,7 @@ def begin(draft: Draft, command: BeginSecondFactor) -> AnyOutcome:
     return Done()
 
 
-def confirm(draft: Draft, command: ConfirmSecondFactor) -> AnyOutcome:
+def confirm_enrolment(draft: Draft, command: ConfirmSecondFactor) -> AnyOutcome:
     if find_second_factor(draft.state, command.user_id) is not None:
         return _IS_ON
     factor = _consume_code(draft, draft.state.second_factors.get(command.user_id), command.proof)
@@ -67,7 +67,7 @@ def count_wrong_code(draft: Draft, command: CountWrongCode) -> AnyOutcome:
         return _REPLACED
     if draft.time_s < factor.locked_until_s:
         return LOCKED
-    wait_s = compute_wait_s(factor.wrong_codes + 1)
+    wait_s = compute_lockout_s(factor.wrong_codes + 1)
     draft.put(replace(factor, wrong_codes=factor.wrong_codes + 1, locked_until_s=wait_s and draft.time_s + wait_s))
     return Done()
 
@@ -88,18 +88,18 @@ def remove(draft: Draft, command: RemoveSecondFactor) -> AnyOutcome:
         return conflict(f"user {command.user_id!r} has no second factor")
     if command.proof is not None and isinstance(refusal := _consume_code(draft, factor, command.proof), Refusal):
         return refusal
-    forget(draft, command.user_id)
+    delete_user_factor(draft, command.user_id)
     _invalidate_tokens(draft, command.user_id)
     return Done()
 
 
-def forget(draft: Draft, user_id: str) -> None:
+def delete_user_factor(draft: Draft, user_id: str) -> None:
     """Delete the user's second factor, if there is one."""
     if user_id in draft.state.second_factors:
         draft.delete(SecondFactor, user_id)
 
 
-def unlock(draft: Draft, user_id: str) -> None:
+def clear_lockout(draft: Draft, user_id: str) -> None:
     """Clear a user's 2FA lockout after a password change, which shuts out whoever was guessing codes."""
     factor = draft.state.second_factors.get(user_id)
     if factor is not None and factor.wrong_codes:

@@ -21,13 +21,13 @@ def create(draft: Draft, command: CreateSecret) -> AnyOutcome:
             f"secret {row.name!r} already exists; PUT /security/secrets/{format_for_url(row.name)} gives it a new value"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
-    row = _with_value(draft, row, row.created_by, command.value, command.author_rights)
+    row = _add_secret_version(draft, row, row.created_by, command.value, command.author_rights)
     draft.put(row)
-    versions.emit(draft, EventType.SECRET_CREATED, row)
+    versions.emit_version_event(draft, EventType.SECRET_CREATED, row)
     return Done()
 
 
-def _with_value(draft: Draft, row: Secret, by: str, value: SealedValue, rights: AuthorRights | None) -> Secret:
+def _add_secret_version(draft: Draft, row: Secret, by: str, value: SealedValue, rights: AuthorRights | None) -> Secret:
     if value.data_key.id not in draft.state.data_keys:
         draft.put(value.data_key)
     return versions.with_version(
@@ -56,10 +56,10 @@ def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
         username=command.username,
     )
     if command.value is not None:
-        changed = _with_value(draft, changed, command.by, command.value, command.author_rights)
+        changed = _add_secret_version(draft, changed, command.by, command.value, command.author_rights)
     if changed is not row:
         draft.put(changed)
-        versions.emit(draft, EventType.SECRET_UPDATED, changed)
+        versions.emit_version_event(draft, EventType.SECRET_UPDATED, changed)
     return Done()
 
 
@@ -69,7 +69,7 @@ def delete(draft: Draft, command: DeleteSecret) -> AnyOutcome:
         return not_found("secret", command.name)
     refusal = versions.check_unused(draft, row, "secret")
     if refusal is None:
-        versions.emit(draft, EventType.SECRET_DELETED, row)
+        versions.emit_version_event(draft, EventType.SECRET_DELETED, row)
         versions.forget(draft, row, SecretVersion)
         if row.name in draft.state.secret_accesses:
             draft.delete(SecretAccess, row.name)

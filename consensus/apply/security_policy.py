@@ -24,7 +24,7 @@ def delete(draft: Draft, command: DeleteSecurityPolicy) -> AnyOutcome:
     return rows.delete(draft, command)
 
 
-def refused_images(draft: Draft, spec: WorkloadSpec, strategy: Strategy | None = None) -> Refusal | None:
+def check_image_policies(draft: Draft, spec: WorkloadSpec, strategy: Strategy | None = None) -> Refusal | None:
     """Return a refusal if a policy blocks an image of `spec`, unless the app or job has used that image before.
 
     `strategy` is the deployment's strategy, whose hooks and variants may have their own images.

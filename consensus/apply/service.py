@@ -66,7 +66,7 @@ def delete_unused_services(draft: Draft, names: Iterable[str], app: str) -> None
 
 
 def _put(draft: Draft, service: Service) -> AnyOutcome:
-    refusal = _port_conflict(draft, service) or _check_endpoint_ports(service)
+    refusal = _check_port_conflict(draft, service) or _check_endpoint_ports(service)
     if refusal is not None:
         return refusal
     _store(draft, service)
@@ -94,16 +94,16 @@ def _emit_update(draft: Draft, name: str, app: str | None = None) -> None:
     draft.emit(EventType.SERVICE_UPDATED, resources, name=name, **({} if app is None else {"app": app}))
 
 
-def _port_conflict(draft: Draft, service: Service) -> Refusal | None:
+def _check_port_conflict(draft: Draft, service: Service) -> Refusal | None:
     """Return a refusal if an app or another service already publishes a host port of `service`."""
     for key in service.host_ports:
         port = PublishedPort(*key)
-        app = draft.state.find_publisher(port)
+        app = draft.state.find_app_publishing_port(port)
         if app is not None:
-            return port_taken(draft, port, "app", app, service.namespace)
+            return refuse_taken_port(draft, port, "app", app, service.namespace)
         other = draft.state.service_by_host_port.get(key)
         if other is not None and other != service.name:
-            return port_taken(draft, port, "service", other, service.namespace)
+            return refuse_taken_port(draft, port, "service", other, service.namespace)
     return None
 
 
@@ -116,13 +116,13 @@ def _check_endpoint_ports(service: Service) -> Refusal | None:
     return None
 
 
-def port_taken(draft: Draft, port: PublishedPort, noun: str, owner: str, namespace: str) -> Refusal:
+def refuse_taken_port(draft: Draft, port: PublishedPort, noun: str, owner: str, namespace: str) -> Refusal:
     """Return the refusal for a host port that `owner`, an app or a service, already publishes.
 
     The message does not name an owner in another namespace that the user may not see.
     """
     state = draft.state
     there = find_namespace(state, f"{noun}s", owner)
-    if state.feature_level < NAMES_PER_NAMESPACE or there in (None, namespace) or draft.may_reveal(there):
+    if state.feature_level < NAMES_PER_NAMESPACE or there in (None, namespace) or draft.may_reveal_namespace(there):
         return conflict(f"host_port {port} is published by {noun} {owner!r} already")
     return conflict(f"host_port {port} is published in another namespace already")

@@ -24,7 +24,7 @@ def desired_tasks_by_slot(tasks: Iterable[Task]) -> dict[int, list[Task]]:
     return slots
 
 
-def free_slots(taken: Iterable[int], count: int, preferred: Iterable[int] = ()) -> list[int]:
+def choose_free_slots(taken: Iterable[int], count: int, preferred: Iterable[int] = ()) -> list[int]:
     """Return `count` slot numbers that are not `taken`: first the `preferred` ones, then the lowest from 1."""
     used = set(taken)
     slots = [slot for slot in preferred if slot not in used][:count]
@@ -37,7 +37,7 @@ def free_slots(taken: Iterable[int], count: int, preferred: Iterable[int] = ()) 
     return slots
 
 
-def usefulness(state: State, task: Task) -> tuple[bool, ...]:
+def rank_task_usefulness(state: State, task: Task) -> tuple[bool, ...]:
     """Return a sort key that puts the most useful tasks last: serving, running, placed and up-to-date ones."""
     return (
         state.serves(task),
@@ -55,7 +55,7 @@ def surplus(state: State, slots: dict[int, list[Task]], replicas: int) -> list[T
     """
 
     spec = next((state.specs.get((tasks[0].app, tasks[0].revision)) for tasks in slots.values()), None)
-    if spec is not None and spec.has_own_volumes:
+    if spec is not None and spec.has_per_replica_volumes:
         # The first replicas keep their data in use, as in a StatefulSet of Kubernetes.
         return [task for slot in sorted(slots)[replicas:] for task in slots[slot]]
     with_data = [] if spec is None else [slot for slot in list_slots_with_data(state, spec.name) if slot in slots]
@@ -64,7 +64,7 @@ def surplus(state: State, slots: dict[int, list[Task]], replicas: int) -> list[T
         return [task for slot in by_age[replicas:] for task in slots[slot]]
 
     def worth(task: Task) -> tuple[bool, ...]:
-        return usefulness(state, task)
+        return rank_task_usefulness(state, task)
 
     best = {slot: max(tasks, key=worth) for slot, tasks in slots.items()}
     per_node = Counter(task.node_id for task in best.values())

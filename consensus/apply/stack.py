@@ -7,7 +7,7 @@ from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.outcomes import AnyOutcome, Done
 from consensus.queries.stacks.stack_deploys import find_open_deploy
-from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_drift import list_stack_objects
 
 
 def set_checkpoint(draft: Draft, command: SetStackCheckpoint) -> AnyOutcome:
@@ -25,7 +25,7 @@ def forget_checkpoint(draft: Draft, stack: str) -> None:
         draft.delete(StackCheckpoint, stack)
 
 
-def forget_with_last_app(draft: Draft, stack: str) -> None:
+def drop_checkpoint_if_no_apps(draft: Draft, stack: str) -> None:
     """Delete the checkpoint once the stack has no apps, so that a later stack of that name cannot roll back to it."""
-    if stack in draft.state.last_deploys and all(kind != "app" for kind, _ in list_members(draft.state, stack)):
+    if stack in draft.state.last_deploys and all(kind != "app" for kind, _ in list_stack_objects(draft.state, stack)):
         draft.delete(StackCheckpoint, stack)

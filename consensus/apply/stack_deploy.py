@@ -20,10 +20,15 @@ from consensus.apply import (
     stack_state,
     superseded_migrations,
 )
-from consensus.apply.data_pins import newest_versions
+from consensus.apply.data_pins import find_newest_versions
 from consensus.apply.draft import Draft
-from consensus.apply.stack_migrations import attach_migrations, skip_one_shots, track_migrations, wake_migrations
-from consensus.apply.stack_objects import capture, capture_working, list_rows
+from consensus.apply.stack_migrations import (
+    attach_migrations,
+    mark_one_shots_completed,
+    trigger_migration_replan,
+    update_migration_records,
+)
+from consensus.apply.stack_objects import capture_last_working_members, capture_stack_members, list_stack_members
 from consensus.apply.stack_rollouts import find_running_deployment, find_step_blockers
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
 from consensus.log.features import OPERATIONS, STACK_INTENT, STACK_STATES, STORED_SOURCES
@@ -45,20 +50,24 @@ from consensus.model.stack_deploy import (
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.apps.dependencies import is_stopped
-from consensus.queries.backups.deploy_points import find_point_holder, is_continuation, list_undone_deploys
-from consensus.queries.backups.restores import find_open_restore, starts_from_restore
+from consensus.queries.backups.deploy_points import (
+    continues_failed_deploy,
+    find_deploy_with_snapshots,
+    list_undone_deploys,
+)
+from consensus.queries.backups.restores import find_open_restore, was_restored_while_queued
 from consensus.queries.stacks.adoptions import explain_adopting, is_abandoned
 from consensus.queries.stacks.migrations import list_running_migrations
 from consensus.queries.stacks.operations import describe_wait, explain_refusal, find_conflict
 from consensus.queries.stacks.stack_deploys import (
     find_newest_deploy,
     find_open_deploy,
-    find_row,
+    find_row_by_name,
     find_settings_version,
     is_down,
     list_deploys,
 )
-from consensus.queries.stacks.stack_state import find_current_deploy, returns_to_stop
+from consensus.queries.stacks.stack_state import find_current_deploy, rolls_back_to_stopped
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -74,65 +83,71 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     if reason := legacy_conflicts.explain_restoring(draft.state, row.stack) or reason:
         return conflict(reason)
     is_queued = row.status is StackDeployStatus.QUEUED
-    if not is_queued and row.mode != "staged" and (refusal := _protect_migration(draft, row.stack, row.changes)):
+    if (
+        not is_queued
+        and row.mode != "staged"
+        and (refusal := _check_no_running_migration(draft, row.stack, row.changes))
+    ):
         return refusal
     stack_state.record_baseline(draft, row.stack)
     if previous is not None and previous.adoption is not None and previous.adoption.stage is not AdoptionStage.SWITCHED:
         previous = replace(previous, adoption=None)
         draft.put(previous)
-    down = {short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app)}
+    down = {
+        short(app.name) for app in list_stack_members(draft.before, "apps", row.stack) if is_down(draft.before, app)
+    }
     if previous is not None and not previous.status.is_final:
         message = f"superseded by deploy {row.number} of {row.author.username}"
         update(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
         if previous.status is StackDeployStatus.FINISHING:
             # The previous deploy's services are already serving, and the old ones are gone.
-            stack_state.make_current(draft, previous)
+            stack_state.set_current_deploy(draft, previous)
         if previous.mode == "atomic":
             # Apps that the previous deploy took down must come back after a rollback.
             down &= set(previous.down)
     elif previous is not None and previous.point is not None and previous.point.is_pending:
-        draft.put(deploy_point.close(draft, previous))
+        draft.put(deploy_point.close_recovery_point(draft, previous))
     if is_queued:
-        _hold_new_versions(draft, list_rows(draft.state, "apps", row.stack))
+        _mark_new_versions_seen(draft, list_stack_members(draft.state, "apps", row.stack))
     else:
-        _hold_new_versions(draft, _list_leaving(draft.state, row))
+        _mark_new_versions_seen(draft, _list_apps_pending_deletion(draft.state, row))
         if row.source.kind == "rollback":
-            _hold_restored_values(draft, row.stack)
-        skip_one_shots(draft, row.stack, command.pending.completed)
+            _mark_restored_versions_seen(draft, row.stack)
+        mark_one_shots_completed(draft, row.stack, command.pending.completed)
     if is_queued and draft.state.feature_level >= OPERATIONS and (restore := find_open_restore(draft.state, row.stack)):
         row = replace(row, follows_restore=restore.number)
     row = replace(
         row,
         created_at_s=draft.time_s,
         step_at_s=draft.time_s,
-        changes=_add_rollouts(draft.state, row.stack, row.changes, only_unchanged=is_queued),
-        objects=capture(draft.state, row.stack, command.pending),
+        changes=_attach_rollout_ids(draft.state, row.stack, row.changes, only_unchanged=is_queued),
+        objects=capture_stack_members(draft.state, row.stack, command.pending),
         down=tuple(sorted(down)),
     )
     settings = find_settings_version(draft.before, row.stack)
     if draft.state.feature_level >= STORED_SOURCES and settings != row.objects.settings_version:
         row = replace(row, previous_settings=settings)
     if row.adoption is not None:
-        row = replace(row, adoption=adopted_volumes.name_copies(draft, row, row.adoption))
-    if previous is not None and is_continuation(draft.state, previous, row):
+        row = replace(row, adoption=adopted_volumes.assign_engine_volume_names(draft, row, row.adoption))
+    if previous is not None and continues_failed_deploy(draft.state, previous, row):
         row = replace(row, continues=previous.first_attempt)
-        if warnings := superseded_migrations.cancel_dropped(draft, previous, row):
-            objects = capture(draft.state, row.stack, command.pending)
+        if warnings := superseded_migrations.cancel_dropped_migrations(draft, previous, row):
+            objects = capture_stack_members(draft.state, row.stack, command.pending)
             row = replace(row, objects=objects, warnings=(*row.warnings, *warnings))
-    if deploy_point.needs_point(draft.state, row):
-        row = replace(row, point=_make_point(draft, row, previous))
+    if deploy_point.needs_recovery_point(draft.state, row):
+        row = replace(row, point=_make_recovery_point(draft, row, previous))
     draft.put(row := attach_migrations(draft.state, row))
-    wake_migrations(draft, row)
+    trigger_migration_replan(draft, row)
     _prune(draft, row.stack)
     return Done()
 
 
-def _make_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) -> DeployPoint:
+def _make_recovery_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) -> DeployPoint:
     """Return the recovery point (pre-deploy snapshot record) for the deploy `row`.
 
     If an earlier deploy is still in progress, its migration finishes first, so the point describes that deploy.
     """
-    point = deploy_point.make_point(capture_working(draft.before, row.stack), row.objects)
+    point = deploy_point.make_recovery_point(capture_last_working_members(draft.before, row.stack), row.objects)
     if draft.state.feature_level < STACK_STATES:
         return point
     if previous is not None and not previous.status.is_final and previous.status is not StackDeployStatus.ROLLING_BACK:
@@ -141,7 +156,7 @@ def _make_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) ->
     return replace(point, deploy=SavedDeploy() if current is None else current.saved)
 
 
-def _protect_migration(draft: Draft, stack: str, changes: Iterable[ObjectChange]) -> Refusal | None:
+def _check_no_running_migration(draft: Draft, stack: str, changes: Iterable[ObjectChange]) -> Refusal | None:
     """Refuse changes that were planned before a migration started running. The next plan will wait for it."""
     is_changing = any(each.kind in ("app", "job") and each.change != "none" for each in changes)
     if draft.state.feature_level < STACK_STATES or not is_changing:
@@ -158,11 +173,11 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
     is_start = row.status is StackDeployStatus.QUEUED and command.status is StackDeployStatus.APPLYING
     if is_start and (claim := find_conflict(draft.before, Step.DEPLOY, row.stack)) is not None:
         return conflict(describe_wait(claim))
-    if is_start and command.applied is not None and starts_from_restore(draft.state, row):
-        row = _rebase(draft, row, command.applied)
+    if is_start and command.applied is not None and was_restored_while_queued(draft.state, row):
+        row = _rebase_onto_restore(draft, row, command.applied)
     is_rollback = command.status is StackDeployStatus.ROLLING_BACK
     reason = f"deploy {row.number} of the stack {'is rolled back' if is_rollback else 'supersedes it'}"
-    if row.mode != "staged" and (refusal := _protect_migration(draft, row.stack, command.applied or ())):
+    if row.mode != "staged" and (refusal := _check_no_running_migration(draft, row.stack, command.applied or ())):
         return refusal
     is_checked = command.aborts and draft.state.feature_level >= STACK_STATES
     if is_checked and not set(command.aborts).issubset(find_step_blockers(draft.state, row).aborts):
@@ -172,11 +187,15 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
         if isinstance(outcome, Refusal):
             return outcome
     if command.applied is not None:
-        skip_one_shots(draft, row.stack, command.completed)
+        mark_one_shots_completed(draft, row.stack, command.completed)
         if is_rollback or row.is_queued_rollback:
-            _hold_restored_values(draft, row.stack)
-        applied = _add_rollouts(draft.state, row.stack, command.applied)
-        row = replace(row, rollback_changes=applied) if is_rollback else replace(row, changes=_merge(row, applied))
+            _mark_restored_versions_seen(draft, row.stack)
+        applied = _attach_rollout_ids(draft.state, row.stack, command.applied)
+        row = (
+            replace(row, rollback_changes=applied)
+            if is_rollback
+            else replace(row, changes=_merge_step_changes(row, applied))
+        )
         if is_rollback:
             stack_state.record_rollback(draft, row)
         elif is_start:
@@ -196,16 +215,18 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
     return Done()
 
 
-def _rebase(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
+def _rebase_onto_restore(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
     """Return a queued deploy rebased onto the restored stack, instead of the state that it was submitted for."""
-    down = (short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app))
+    down = (
+        short(app.name) for app in list_stack_members(draft.before, "apps", row.stack) if is_down(draft.before, app)
+    )
     row = replace(row, changes=changes, down=tuple(sorted(down)), continues=0, point=None)
-    if not deploy_point.needs_point(draft.state, row):
+    if not deploy_point.needs_recovery_point(draft.state, row):
         return row
-    return replace(row, point=_make_point(draft, row, None))
+    return replace(row, point=_make_recovery_point(draft, row, None))
 
 
-def supersede(draft: Draft, stack: str, message: str, restore: int) -> None:
+def fail_deploy_for_restore(draft: Draft, stack: str, message: str, restore: int) -> None:
     """Fail the stack's deploy in progress without a rollback, unless it is queued behind this restore."""
     row = find_open_deploy(draft.state, stack)
     if row is not None and not (row.status is StackDeployStatus.QUEUED and row.follows_restore == restore):
@@ -216,22 +237,22 @@ def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
     """Store a deploy with `changes` and a new version, and apply the side effects of a status change."""
     before, row = row, replace(row, version=row.version + 1, **changes)
     if row.adoption is not None and row.adoption.is_open and row.status is not before.status:
-        row = replace(row, adoption=_follow_status(draft, before, row, row.adoption))
+        row = replace(row, adoption=_advance_adoption(draft, before, row, row.adoption))
     if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
-        row = deploy_point.close(draft, row)
+        row = deploy_point.close_recovery_point(draft, row)
     draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
     if row.status is not before.status:
-        wake_migrations(draft, row)
+        trigger_migration_replan(draft, row)
     if row.status.is_final:
         stack_state.record_result(draft, row)
     if row.status is StackDeployStatus.SUCCEEDED and draft.state.feature_level >= STACK_INTENT:
         _prune(draft, row.stack)
 
 
-def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
+def _advance_adoption(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
     """Advance a deploy's takeover of a Compose project to match the deploy's new status, and return it."""
     if row.status is StackDeployStatus.APPLYING:
-        adopted_volumes.assign_anonymous(draft, row.stack, adoption)
+        adopted_volumes.assign_anonymous_volumes(draft, row.stack, adoption)
         adopted_volumes.assign_hostnames(draft, row.stack, adoption)
     elif row.status is StackDeployStatus.FINISHING:
         # The stack takes writes from now on, which a rollback to the project would lose.
@@ -247,7 +268,7 @@ def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption
     return adoption
 
 
-def _add_rollouts(
+def _attach_rollout_ids(
     state: State, stack: str, changes: Iterable[ObjectChange], *, only_unchanged: bool = False
 ) -> tuple[ObjectChange, ...]:
     """Return `changes` with the ids of their apps' rollouts, most of which this batch has just created."""
@@ -256,14 +277,14 @@ def _add_rollouts(
         is_known = (
             change.kind == "app" and change.change != "delete" and not (only_unchanged and change.change != "none")
         )
-        app = find_row(state, "apps", stack, change.name) if is_known else None
+        app = find_row_by_name(state, "apps", stack, change.name) if is_known else None
         rollout = None if app is None else find_running_deployment(state, app)
         return change if rollout is None else replace(change, deployment_id=rollout.id)
 
     return tuple(map(add, changes))
 
 
-def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectChange, ...]:
+def _merge_step_changes(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectChange, ...]:
     """Merge the results of a step into the deploy's changes, which otherwise stay as they were submitted."""
     done = {(each.kind, each.name): each for each in applied}
 
@@ -275,30 +296,32 @@ def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectCha
     return tuple(map(merge, row.changes))
 
 
-def _list_leaving(state: State, row: StackDeploy) -> list[App]:
+def _list_apps_pending_deletion(state: State, row: StackDeploy) -> list[App]:
     """Return the apps that keep serving until the deploy's last stage deletes them.
 
     A rollback leaves these apps alone.
     """
     changes = row.changes if state.feature_level >= STACK_STATES else ()
     names = (each.name for each in changes if (each.kind, each.change) == ("app", "delete") and each.is_deferred)
-    return [app for name in names if (app := find_row(state, "apps", row.stack, name)) is not None]
+    return [app for name in names if (app := find_row_by_name(state, "apps", row.stack, name)) is not None]
 
 
-def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
+def _mark_new_versions_seen(draft: Draft, apps: Iterable[App]) -> None:
     """Mark a deploy's new secret and config versions as seen, so that the leader does not give them to old code."""
     for app in apps:
-        stored = newest_versions(draft.state, app.spec).items() - newest_versions(draft.before, app.spec).items()
+        stored = (
+            find_newest_versions(draft.state, app.spec).items() - find_newest_versions(draft.before, app.spec).items()
+        )
         if stored:
             draft.put_app(replace(app, data_versions=app.data_versions | dict(sorted(stored))))
 
 
-def _hold_restored_values(draft: Draft, stack: str) -> None:
+def _mark_restored_versions_seen(draft: Draft, stack: str) -> None:
     """Mark the secret versions that a rollback stores again as seen, so that apps which have those values do not
     restart.
     """
     if draft.state.feature_level >= STORED_SOURCES:
-        _hold_new_versions(draft, list_rows(draft.state, "apps", stack))
+        _mark_new_versions_seen(draft, list_stack_members(draft.state, "apps", stack))
 
 
 def _prune(draft: Draft, stack: str) -> None:
@@ -310,7 +333,7 @@ def _prune(draft: Draft, stack: str) -> None:
     rows = list_deploys(draft.state, stack)
     if len(rows) <= KEPT_DEPLOYS:
         return
-    needed = {row.number for row in _list_needed(draft.state, stack, rows)}
+    needed = {row.number for row in _list_unprunable_deploys(draft.state, stack, rows)}
     candidates = [row for row in rows[:-2] if row.number not in needed]
     candidates.sort(key=lambda row: (not row.changes_nothing, row.number))
     if draft.state.feature_level < STACK_INTENT:
@@ -323,11 +346,11 @@ def _prune(draft: Draft, stack: str) -> None:
             rows = [each for each in rows if each is not row]
 
 
-def _list_needed(state: State, stack: str, rows: Sequence[StackDeploy]) -> Iterator[StackDeploy]:
+def _list_unprunable_deploys(state: State, stack: str, rows: Sequence[StackDeploy]) -> Iterator[StackDeploy]:
     """Yield the deploys that a rollback or a running migration depends on."""
     yield from [row for row in rows if row.status is StackDeployStatus.SUCCEEDED][-1:]
     undone, current = list_undone_deploys(state, stack), find_current_deploy(state, stack)
-    yield from filter(None, (*undone[:1], find_point_holder(undone)))
+    yield from filter(None, (*undone[:1], find_deploy_with_snapshots(undone)))
     yield from (row for row in rows if current is not None and row.number == current.number)
     yield from [row for row in rows if any(each.status == "running" for each in row.migrations.values())][:1]
 
@@ -346,48 +369,48 @@ def _list_successful_code_deploys(rows: Iterable[StackDeploy]) -> list[StackDepl
     return found
 
 
-def track(draft: Draft) -> None:
+def update_deploys_after_entry(draft: Draft) -> None:
     """After an entry is applied, record manual changes in open deploys, and delete removed stacks' history.
 
     This runs once per entry, because a batch may delete a stack's last app before it creates the next one.
     """
     if draft.state.secrets is not draft.before.secrets and draft.state.feature_level >= STACK_INTENT:
-        _track_first_settings(draft)
+        _sync_settings_only_stacks(draft)
     if not (draft.state.stack_deploys or draft.state.stack_states):
         return
     written = dict(draft.written)
     for key in (key for table, key in written if table == "deployments"):
         if (changed := draft.state.deployments.get(key) or draft.before.deployments.get(key)) is not None:
-            stack_rendering.settle_updates(draft, changed.namespace)
+            stack_rendering.apply_finished_rollouts(draft, changed.namespace)
     for table, key in (each for each in written if each[0] in ("apps", "jobs", "pipelines")):
         stack = find_namespace(draft.before, table, key) or find_namespace(draft.state, table, key) or ""
-        if key not in getattr(draft.state, table) and not _exists(draft.state, stack):
+        if key not in getattr(draft.state, table) and not _stack_exists(draft.state, stack):
             for row in list_deploys(draft.state, stack):
-                deploy_point.close(draft, row)
+                deploy_point.close_recovery_point(draft, row)
                 draft.delete(StackDeploy, row.id)
-            stack_state.forget(draft, stack)
+            stack_state.delete_stack_state(draft, stack)
             continue
         open_row = None if draft.origin is None or table == "pipelines" else find_open_deploy(draft.state, stack)
-        if open_row is not None and not _is_step(open_row, written):
+        if open_row is not None and not _is_entry_a_deploy_step(open_row, written):
             _record_manual_change(draft, open_row, table, key)
-    track_migrations(draft)
+    update_migration_records(draft)
 
 
-def _track_first_settings(draft: Draft) -> None:
+def _sync_settings_only_stacks(draft: Draft) -> None:
     """Create a stack's row when its first settings are saved, so that it is listed before its first deploy."""
     for key in [key for table, key in draft.written if table == "secrets" and short(key) == SETTINGS_SECRET]:
         before, after = draft.before.secrets.get(key), draft.state.secrets.get(key)
         if (row := before or after) is None or any(
-            _exists(each, row.namespace) for each in (draft.before, draft.state)
+            _stack_exists(each, row.namespace) for each in (draft.before, draft.state)
         ):
             continue
         if before is None:
             stack_state.update(draft, row.namespace)
         elif after is None:
-            stack_state.forget(draft, row.namespace)
+            stack_state.delete_stack_state(draft, row.namespace)
 
 
-def _is_step(row: StackDeploy, written: Container[tuple[str, str]]) -> bool:
+def _is_entry_a_deploy_step(row: StackDeploy, written: Container[tuple[str, str]]) -> bool:
     """Return whether an entry is a step of the deploy, or of the restore that it waits for, and not a manual change.
 
     Such steps write the deploy's or the restore's row.
@@ -398,9 +421,13 @@ def _is_step(row: StackDeploy, written: Container[tuple[str, str]]) -> bool:
     ) in written
 
 
-def _exists(state: State, stack: str) -> bool:
-    has_apps = state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.GIT_STACKS, stack)
-    return bool(has_apps or state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack) or list_rows(state, "jobs", stack))
+def _stack_exists(state: State, stack: str) -> bool:
+    has_apps = state.get_indexed_keys(lookups.APPS_BY_STACK, stack) or state.get_indexed_keys(lookups.GIT_STACKS, stack)
+    return bool(
+        has_apps
+        or state.get_indexed_keys(lookups.UNSWITCHED_ADOPTIONS, stack)
+        or list_stack_members(state, "jobs", stack)
+    )
 
 
 def _record_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) -> None:
@@ -427,7 +454,7 @@ def _was_updated(draft: Draft, before: Any, after: Any) -> bool:
 
 
 def _was_scaled(draft: Draft, before: App, after: App) -> bool:
-    if returns_to_stop(draft.before, before) and before.updated_at_s != after.updated_at_s:
+    if rolls_back_to_stopped(draft.before, before) and before.updated_at_s != after.updated_at_s:
         # A manual start leaves the replica count unchanged here, so detect it by the update time.
         return True
     is_stopped_now = is_stopped(draft.state, after)

@@ -26,7 +26,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.queries.apps.dependencies import get_next_revision, has_ended
 from consensus.queries.apps.lost_replicas import is_on_lost_node
-from consensus.queries.stacks.stack_deploys import find_row, list_deploys, list_replicas
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -57,12 +57,12 @@ def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
         if name in queued or (found := _find_workload(state, row, name)) is None:
             return Migration()
         revision = get_next_revision(state, found) if isinstance(found, App) else found.revision
-        return _observe(state, row, name, Migration(revision=revision))
+        return _refresh_migration_record(state, row, name, Migration(revision=revision))
 
     return replace(row, migrations={name: attach(name) for name in list_migrations(row.objects)})
 
 
-def track_migrations(draft: Draft) -> None:
+def update_migration_records(draft: Draft) -> None:
     """After an entry is applied, update the deploys' migration records, without bumping the deploys' versions."""
     state = draft.state
     if not (terms := state.list_terms(lookups.DEPLOYS_BY_MIGRATION)):
@@ -70,35 +70,35 @@ def track_migrations(draft: Draft) -> None:
     names, tables = set(map(short, draft.touched_apps)), {table for table, _ in draft.written}
     is_any = not tables.isdisjoint(("nodes", "runs"))
     for stack, name in sorted(term for term in terms if is_any or term[1] in names):
-        for key in sorted(state.get_members(lookups.DEPLOYS_BY_MIGRATION, (stack, name))):
+        for key in sorted(state.get_indexed_keys(lookups.DEPLOYS_BY_MIGRATION, (stack, name))):
             row = draft.state.stack_deploys[key]
-            if (seen := _observe(state, row, name, row.migrations[name])) != row.migrations[name]:
+            if (seen := _refresh_migration_record(state, row, name, row.migrations[name])) != row.migrations[name]:
                 draft.put(replace(row, migrations=row.migrations | {name: seen}))
 
 
-def wake_migrations(draft: Draft, row: StackDeploy) -> None:
+def trigger_migration_replan(draft: Draft, row: StackDeploy) -> None:
     """Make the leader plan the stack's migrations again, because their start depends on the deploy's status."""
     names = {name for each in list_deploys(draft.state, row.stack) for name in each.migrations}
-    found = (find_row(draft.state, "apps", row.stack, name) for name in names)
+    found = (find_row_by_name(draft.state, "apps", row.stack, name) for name in names)
     draft.touched_apps.update(each.name for each in found if each is not None)
 
 
 def _find_workload(state: State, row: StackDeploy, name: str) -> App | Job | None:
-    found: App | Job | None = find_row(state, "jobs" if name in row.objects.jobs else "apps", row.stack, name)
+    found: App | Job | None = find_row_by_name(state, "jobs" if name in row.objects.jobs else "apps", row.stack, name)
     return found
 
 
-def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Migration:
+def _refresh_migration_record(state: State, row: StackDeploy, name: str, known: Migration) -> Migration:
     """Return a migration's record, updated with its current status.
 
     The record's revision is cleared once the deploy has ended and the migration's result is final.
     """
     found = _find_workload(state, row, name)
     if isinstance(found, App):
-        seen = _observe_app(state, found, known.revision)
+        seen = _get_app_migration_status(state, found, known.revision)
         is_coming = bool(found.rollout) and get_next_revision(state, found) == known.revision
     else:
-        seen, is_coming = None if found is None else _observe_job(state, found, known.revision), False
+        seen, is_coming = None if found is None else _get_job_migration_status(state, found, known.revision), False
     if seen is None or (seen is MigrationStatus.PENDING and known.status in _UNFINISHED):
         status = MigrationStatus.UNKNOWN if known.status in _UNFINISHED else known.status
     else:
@@ -108,7 +108,7 @@ def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Mig
     return Migration(status=status, revision=0 if is_over else known.revision)
 
 
-def _observe_app(state: State, app: App, revision: int) -> MigrationStatus | None:
+def _get_app_migration_status(state: State, app: App, revision: int) -> MigrationStatus | None:
     """Return the migration status of an app's revision, or None if the revision has no replicas."""
     tasks = [task for task in list_replicas(state, app) if task.revision == revision]
     if not tasks:
@@ -125,7 +125,7 @@ def _observe_app(state: State, app: App, revision: int) -> MigrationStatus | Non
     return MigrationStatus.FAILED if has_failed else MigrationStatus.PENDING
 
 
-def _observe_job(state: State, job: Job, revision: int) -> MigrationStatus | None:
+def _get_job_migration_status(state: State, job: Job, revision: int) -> MigrationStatus | None:
     if job.revision != revision:
         return None
     if not (runs := state.list_runs(job.name)):
@@ -134,10 +134,10 @@ def _observe_job(state: State, job: Job, revision: int) -> MigrationStatus | Non
     return results.get(runs[-1].status, MigrationStatus.FAILED)
 
 
-def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
+def mark_one_shots_completed(draft: Draft, stack: str, names: Iterable[str]) -> None:
     """Mark these one-shot apps as completed instead of running them, because their versions succeeded before."""
     for name in sorted(names):
-        if (app := find_row(draft.state, "apps", stack, name)) is None:
+        if (app := find_row_by_name(draft.state, "apps", stack, name)) is None:
             continue
         if (update := find_running_deployment(draft.state, app)) is not None:
             stop_hooks(draft, update, "the one-shot does not run again")
@@ -145,7 +145,7 @@ def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
                 update = rollout.promote_spec(draft, app, update)
             app = rollout.end_standby(draft, draft.state.apps[app.name])
             update = rollout.finish(draft, app, update, DeploymentStatus.COMPLETED, "restored without running it again")
-            rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, update)
+            rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, update)
         restore_completion(draft, app := draft.state.apps[app.name])
         if not app.spec.replicas and (row := draft.state.stack_states.get(stack)) is not None:
             # A stopped app has no replica that could show the result, so record it in the stack's row.

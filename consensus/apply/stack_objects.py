@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import STACK_STATES
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
@@ -21,55 +21,62 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
-from consensus.queries.apps.dependencies import get_next_revision, is_stopped, list_awaited
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row, find_settings_version, list_deploys
+from consensus.queries.apps.dependencies import get_next_revision, is_stopped, list_unmet_dependencies
+from consensus.queries.stacks.stack_deploys import (
+    find_open_deploy,
+    find_row_by_name,
+    find_settings_version,
+    list_deploys,
+)
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import has_succeeded
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 T = TypeVar("T")
 W = TypeVar("W", bound=WorkloadSpec)
 
 
-def list_rows(state: State, table: str, stack: str) -> list[Any]:
+def list_stack_members(state: State, table: str, stack: str) -> list[Any]:
     """Return the stack's apps, jobs or network policies, excluding those of Helm chart hooks."""
-    rows = list_labelled(state, table, stack, STACK_LABEL, stack)
+    rows = list_rows_by_label(state, table, stack, STACK_LABEL, stack)
     return [row for row in rows if HOOK_LABEL not in getattr(row, "spec", row).labels]
 
 
-def list_succeeded(state: State, stack: str) -> list[str]:
+def list_succeeded_one_shots(state: State, stack: str) -> list[str]:
     """Return the one-shot apps whose current specs have run successfully, for `ReplacedObjects.completed`."""
-    apps = list_rows(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
+    apps = list_stack_members(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
     return sorted(short(app.name) for app in apps if has_succeeded(state, app))
 
 
-def map_stopped(state: State, stack: str) -> dict[str, int]:
+def map_stopped_replica_counts(state: State, stack: str) -> dict[str, int]:
     """Return each stopped app's previous replica count, for `ReplacedObjects.stopped`.
 
     An app whose own spec asks for no replicas does not count as stopped.
     """
-    apps = list_rows(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
+    apps = list_stack_members(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
     stops = filter(None, (state.stopped_apps.get(app.name) for app in apps if not app.spec.is_global))
     return dict(sorted((short(each.app), each.replicas) for each in stops if not each.by_spec))
 
 
-def capture_working(state: State, stack: str) -> ReplacedObjects:
+def capture_last_working_members(state: State, stack: str) -> ReplacedObjects:
     """Capture the stack's members without the leftovers of a failed deploy.
 
     The failed migration, and the services that wait for it, are captured at their versions from before that deploy.
     """
-    present = capture(state, stack, ReplacedObjects())
-    apps = {short(app.name): app for app in list_rows(state, "apps", stack)}
+    present = capture_stack_members(state, stack, ReplacedObjects())
+    apps = {short(app.name): app for app in list_stack_members(state, "apps", stack)}
     done = [
-        name for name in list_succeeded(state, stack) if get_next_revision(state, apps[name]) == apps[name].revision
+        name
+        for name in list_succeeded_one_shots(state, stack)
+        if get_next_revision(state, apps[name]) == apps[name].revision
     ]
-    row, rejected = state.stack_states.get(stack), list_rejected(state, stack)
+    row, rejected = state.stack_states.get(stack), list_failed_migrations(state, stack)
     if row is None or row.baseline is None or not rejected:
         return replace(present, completed=done)
     earlier = {name: row.baseline.apps.get(name) for name in rejected}
     for name, app in apps.items():
-        awaited = list_awaited(state, app.name, get_next_revision(state, app))
+        awaited = list_unmet_dependencies(state, app.name, get_next_revision(state, app))
         if any(short(each.name) in rejected for each in awaited):
             earlier[name] = row.baseline.apps.get(name)
     earlier = {name: spec and _stop(spec) if is_stopped(state, apps[name]) else spec for name, spec in earlier.items()}
@@ -77,22 +84,24 @@ def capture_working(state: State, stack: str) -> ReplacedObjects:
     # Use the baseline's rendering, because the current source has the rejected migration too. That deploy's other
     # changes then count as manual.
     rendering = row.baseline.rendering
-    return replace(present, apps=_overlay(present.apps, earlier), completed=sorted(completed), rendering=rendering)
+    return replace(
+        present, apps=_merge_pending_changes(present.apps, earlier), completed=sorted(completed), rendering=rendering
+    )
 
 
-def capture_stable(state: State, stack: str) -> ReplacedObjects:
+def capture_stable_members(state: State, stack: str) -> ReplacedObjects:
     """Capture the stack's last completed deploy plus any manual changes.
 
     Unlike the live members, the result is never half-deployed.
     """
     row, deploy = state.stack_states.get(stack), find_open_deploy(state, stack)
-    baseline, present = None if row is None else row.baseline, capture_working(state, stack)
+    baseline, present = None if row is None else row.baseline, capture_last_working_members(state, stack)
     if deploy is None or deploy.status is StackDeployStatus.FINISHING or baseline is None or not baseline.apps:
         return present
     return _add_manual_changes(baseline, deploy, present)
 
 
-def list_rejected(state: State, stack: str) -> list[str]:
+def list_failed_migrations(state: State, stack: str) -> list[str]:
     """Return the migrations that a failed deploy has left at a version that has not succeeded."""
     row = state.stack_states.get(stack)
     if row is None or row.baseline is None or not row.baseline.apps or find_open_deploy(state, stack) is not None:
@@ -103,7 +112,7 @@ def list_rejected(state: State, stack: str) -> list[str]:
     )
     return sorted(
         name
-        for app in list_rows(state, "apps", stack)
+        for app in list_stack_members(state, "apps", stack)
         if (name := short(app.name)) in listed and (name in completed or name not in row.baseline.apps)
         if not has_succeeded(state, app) or get_next_revision(state, app) != app.revision
     )
@@ -120,8 +129,8 @@ def _add_manual_changes(baseline: ReplacedObjects, deploy: StackDeploy, present:
     return replace(
         baseline,
         stopped=stopped,
-        apps=_overlay(baseline.apps, apps),
-        jobs=_overlay(baseline.jobs, {name: present.jobs.get(name) for name in deploy.overridden}),
+        apps=_merge_pending_changes(baseline.apps, apps),
+        jobs=_merge_pending_changes(baseline.jobs, {name: present.jobs.get(name) for name in deploy.overridden}),
         completed=sorted(completed),
     )
 
@@ -130,33 +139,37 @@ def _stop(spec: AppSpec) -> AppSpec:
     return replace(spec, replicas=0)
 
 
-def capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
+def capture_stack_members(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
     """Capture the stack's members as they will be when its rollouts and the `pending` changes are done."""
-    apps = (find_target_spec(state, app) for app in list_rows(state, "apps", stack))
-    jobs = (job.unpaused_spec for job in list_rows(state, "jobs", stack))
-    files = find_row(state, "secrets", stack, STACK_LABEL)
+    apps = (find_target_spec(state, app) for app in list_stack_members(state, "apps", stack))
+    jobs = (job.unpaused_spec for job in list_stack_members(state, "jobs", stack))
+    files = find_row_by_name(state, "secrets", stack, STACK_LABEL)
     return ReplacedObjects(
-        apps=_overlay(
-            {short(spec.name): as_written(state, spec, pins=True) for spec in apps},
-            {name: spec and _pin_newest(state, spec) for name, spec in pending.apps.items()},
+        apps=_merge_pending_changes(
+            {short(spec.name): to_user_facing_spec(state, spec, pins=True) for spec in apps},
+            {name: spec and _pin_newest_versions(state, spec) for name, spec in pending.apps.items()},
         ),
-        jobs=_overlay({short(spec.name): as_written(state, spec) for spec in jobs}, pending.jobs),
-        policies=_overlay({row.name: row for row in list_rows(state, "network_policies", stack)}, pending.policies),
+        jobs=_merge_pending_changes(
+            {short(spec.name): to_user_facing_spec(state, spec) for spec in jobs}, pending.jobs
+        ),
+        policies=_merge_pending_changes(
+            {row.name: row for row in list_stack_members(state, "network_policies", stack)}, pending.policies
+        ),
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
         completed=pending.completed,
-        stopped=map_stopped(state, stack),
+        stopped=map_stopped_replica_counts(state, stack),
         rendering=pending.rendering or find_rendering(state, stack),
     )
 
 
-def _overlay(present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
+def _merge_pending_changes(present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
     return {name: each for name, each in sorted({**present, **pending}.items()) if each is not None}
 
 
-def _pin_newest(state: State, spec: W) -> W:
+def _pin_newest_versions(state: State, spec: W) -> W:
     def pin(table: str, mount: DataMount) -> DataMount:
-        row = None if mount.version else find_row(state, table, spec.namespace, short(mount.name))
+        row = None if mount.version else find_row_by_name(state, table, spec.namespace, short(mount.name))
         return mount if row is None else replace(mount, pinned=row.version)
 
     return data_uses.map_data_mounts(spec, pin)

@@ -10,19 +10,19 @@ from msgspec.structs import replace
 
 from consensus.apply import stack_state
 from consensus.apply.draft import Draft
-from consensus.apply.manual_changes import follow_newest, list_changed_fields
-from consensus.apply.naming import as_written
+from consensus.apply.manual_changes import list_changed_fields, unpin_versions
+from consensus.apply.naming import to_user_facing_spec
 from consensus.commands import SetStackRendering
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.stacks.stack_deploys import find_row, find_settings_version
+from consensus.queries.stacks.stack_deploys import find_row_by_name, find_settings_version
 from consensus.store.state import State
 
 
 def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
     stack = command.stack
-    settle_updates(draft, stack)
+    apply_finished_rollouts(draft, stack)
     row = draft.state.stack_states.get(stack)
     if command.rendering is None:
         restore_rendering(draft, stack, None)
@@ -30,14 +30,14 @@ def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
     state, apps, updates = draft.state, dict(command.rendering.apps), {}
     applied = {} if row is None or row.rendering is None else row.rendering.apps
     for name, spec in command.rendering.apps.items():
-        app = find_row(state, "apps", stack, name)
-        if app is None or not _is_running(state, app.rollout):
+        app = find_row_by_name(state, "apps", stack, name)
+        if app is None or not _is_rollout_running(state, app.rollout):
             continue
         # A rollout that predates this entry may be manual, and then its failure says nothing about the rendering.
         is_own = app.rollout not in draft.before.deployments or (row is not None and name in row.updates)
         if is_own or spec != applied.get(name, spec):
             updates[name] = RenderedUpdate(app.rollout, spec)
-            apps[name] = applied.get(name) or follow_newest(as_written(state, app.spec, pins=True))
+            apps[name] = applied.get(name) or unpin_versions(to_user_facing_spec(state, app.spec, pins=True))
     rendering, version = replace(command.rendering, apps=apps), find_settings_version(state, stack)
     stack_state.update(draft, stack, rendering=rendering, updates=updates, rendered_settings=version)
     return Done()
@@ -50,17 +50,17 @@ def restore_rendering(draft: Draft, stack: str, rendering: Rendering | None) -> 
         stack_state.update(draft, stack, rendering=rendering, updates={}, rendered_settings=version)
 
 
-def settle_updates(draft: Draft, stack: str) -> None:
+def apply_finished_rollouts(draft: Draft, stack: str) -> None:
     """Update the rendering for each rollout of a rendered spec that has completed or failed."""
     state, row = draft.state, draft.state.stack_states.get(stack)
     if row is None or row.rendering is None:
         return
-    updates = {name: each for name, each in row.updates.items() if _is_running(state, each.deployment_id)}
+    updates = {name: each for name, each in row.updates.items() if _is_rollout_running(state, each.deployment_id)}
     apps, unapplied = dict(row.rendering.apps), set(row.rendering.unapplied)
     for name in row.updates.keys() - updates.keys():
         update = row.updates[name]
         deployment = state.deployments.get(update.deployment_id)
-        if deployment is not None and _has_taken_over(deployment):
+        if deployment is not None and _kept_new_spec(deployment):
             apps[name] = update.spec
         else:
             fields = list_changed_fields(apps[name], update.spec)
@@ -70,7 +70,7 @@ def settle_updates(draft: Draft, stack: str) -> None:
         stack_state.update(draft, stack, rendering=rendering, updates=updates)
 
 
-def _has_taken_over(deployment: Deployment) -> bool:
+def _kept_new_spec(deployment: Deployment) -> bool:
     """Return whether the app kept the deployment's new spec.
 
     The app keeps the spec if the deployment completed, or if it failed after promotion without a rollback, as a
@@ -80,6 +80,6 @@ def _has_taken_over(deployment: Deployment) -> bool:
     return is_kept or deployment.status is DeploymentStatus.COMPLETED
 
 
-def _is_running(state: State, deployment_id: str) -> bool:
+def _is_rollout_running(state: State, deployment_id: str) -> bool:
     deployment = state.deployments.get(deployment_id)
     return not (deployment is None or deployment.status.finished or deployment.status is DeploymentStatus.ROLLING_BACK)

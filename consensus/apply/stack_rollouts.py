@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.apply import legacy_conflicts
-from consensus.apply.rollout import is_only_monitoring, target_spec
+from consensus.apply.rollout import compute_target_spec, is_only_monitoring
 from consensus.log.features import STORED_SOURCES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -18,7 +18,7 @@ from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployS
 from consensus.model.strategy import ABTesting
 from consensus.queries.stacks.migrations import find_lost_node, list_running_migrations
 from consensus.queries.stacks.operations import list_conflicts
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row_by_name, list_deploys, list_replicas
 from consensus.store.state import State
 
 
@@ -52,7 +52,7 @@ def find_running_deployment(state: State, app: App) -> Deployment | None:
 def find_target_spec(state: State, app: App) -> AppSpec:
     """Return the spec that the app will have after its running deployment, or else its current spec."""
     deployment = find_running_deployment(state, app)
-    return app.spec if deployment is None else target_spec(app, deployment)
+    return app.spec if deployment is None else compute_target_spec(app, deployment)
 
 
 def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blockers:
@@ -62,11 +62,11 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
         known.update(each.deployment_id for each in (*row.changes, *(row.rollback_changes or ())))
         # Aborting a rollback would bring back the version that it removes.
         if row.mode == "atomic" or row.source.kind != "rollback":
-            abortable.update(each.deployment_id for each in row.changes if not _is_serving_repair(state, row, each))
+            abortable.update(each.deployment_id for each in row.changes if not _has_revived_down_app(state, row, each))
     awaited, aborts, has_foreign = list(_list_migrations(state, stack)), list[str](), False
     later_aborts, is_migrating = list[str](), bool(list_running_migrations(state, stack))
     for name in sorted(updated):
-        app = find_row(state, "apps", stack, name)
+        app = find_row_by_name(state, "apps", stack, name)
         rollout = None if app is None else state.find_deployment(app)
         if rollout is None or is_only_monitoring(state, rollout):
             continue
@@ -75,7 +75,9 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
             continue
         has_foreign |= not (rollout.reason or rollout.id in known)
         if rollout.status is DeploymentStatus.PAUSED or (rollout.id in abortable and _may_abort(state, app, rollout)):
-            (later_aborts if is_migrating and _has_placed(state, app, rollout) else aborts).append(rollout.id)
+            (later_aborts if is_migrating and _has_placed_new_replicas(state, app, rollout) else aborts).append(
+                rollout.id
+            )
         else:
             awaited.append(f"the update of {name} ({rollout.id})")
     return Blockers(tuple(awaited), tuple(aborts), has_foreign, tuple(later_aborts))
@@ -95,7 +97,7 @@ def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
     return replace(blockers, awaited=tuple(dict.fromkeys((*(each.describe() for each in claims), *blockers.awaited))))
 
 
-def _is_serving_repair(state: State, row: StackDeploy, change: ObjectChange) -> bool:
+def _has_revived_down_app(state: State, row: StackDeploy, change: ObjectChange) -> bool:
     """Return whether the change's rollout has brought up an app that was down. An abort would stop the app again."""
     rollout = state.deployments.get(change.deployment_id)
     if state.feature_level < STORED_SOURCES or rollout is None or change.name not in row.down:
@@ -114,10 +116,10 @@ def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
         return True
     if rollout.promoted or rollout.step == 0:
         return False
-    return not (rollout.one_shot and _has_placed(state, app, rollout))
+    return not (rollout.one_shot and _has_placed_new_replicas(state, app, rollout))
 
 
-def _has_placed(state: State, app: App, rollout: Deployment) -> bool:
+def _has_placed_new_replicas(state: State, app: App, rollout: Deployment) -> bool:
     return any(task.node_id and task.revision in rollout.new_revisions for task in list_replicas(state, app))
 
 
@@ -128,4 +130,4 @@ def _list_migrations(state: State, stack: str) -> Iterator[str]:
     """
     claims = list_conflicts(state, Step.DEPLOY, stack)
     yield from (each.describe() for each in claims if each.activity is Activity.MIGRATION)
-    yield from legacy_conflicts.list_migrations(state, stack)
+    yield from legacy_conflicts.describe_running_migrations(state, stack)

@@ -12,16 +12,27 @@ from msgspec.structs import replace
 from consensus.apply import git_commit
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import list_migrations
-from consensus.apply.stack_objects import capture, capture_stable, list_rejected, list_rows, list_succeeded
+from consensus.apply.stack_objects import (
+    capture_stable_members,
+    capture_stack_members,
+    list_failed_migrations,
+    list_stack_members,
+    list_succeeded_one_shots,
+)
 from consensus.log.features import STACK_STATES, STORED_SOURCES
 from consensus.model.namespace import short
 from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import SavedDeploy, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy, StackState
-from consensus.queries.apps.dependencies import get_next_revision, has_ended, list_awaited, must_complete
+from consensus.queries.apps.dependencies import (
+    get_next_revision,
+    has_ended,
+    is_completion_awaited,
+    list_unmet_dependencies,
+)
 from consensus.queries.stacks.inferred_state import infer_current_deploy
-from consensus.queries.stacks.stack_deploys import find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys, list_replicas
 from consensus.queries.stacks.stack_state import find_current_deploy, has_succeeded
 from consensus.store.state import State
 
@@ -39,32 +50,34 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
         draft.put(changed)
     new, old = changed.current, None if row is None else row.current
     if new is not None and (old is None or (old.number, old.restore) != (new.number, new.restore)):
-        git_commit.follow(draft, stack, new)
+        git_commit.record_deployed_commit(draft, stack, new)
 
 
 def record_baseline(draft: Draft, stack: str) -> None:
     """Save the stack's state from before this entry, which submits or starts a deploy, as its baseline."""
     if (before := draft.before).feature_level >= STACK_STATES:
-        started, completed = map_started(before, stack), map_completed(before, stack)
-        update(draft, stack, baseline=capture_stable(before, stack), started=started, completed=completed)
+        started, completed = map_running_revisions(before, stack), map_completed_revisions(before, stack)
+        update(draft, stack, baseline=capture_stable_members(before, stack), started=started, completed=completed)
 
 
-def map_started(state: State, stack: str) -> dict[str, int]:
+def map_running_revisions(state: State, stack: str) -> dict[str, int]:
     """Return the revision of each running service that does not wait for a migration.
 
     This is recorded because the deploy may add a migration that such a service would otherwise have to wait for.
     """
     return {
         short(app.name): app.revision
-        for app in sorted(list_rows(state, "apps", stack), key=lambda app: app.name)
-        if not must_complete(state, app)
+        for app in sorted(list_stack_members(state, "apps", stack), key=lambda app: app.name)
+        if not is_completion_awaited(state, app)
         if not all(map(has_ended, list_replicas(state, app)))
-        if all(each.condition != "completed" for each in list_awaited(state, app.name, app.revision))
+        if all(each.condition != "completed" for each in list_unmet_dependencies(state, app.name, app.revision))
     }
 
 
-def map_completed(state: State, stack: str) -> dict[str, int]:
-    return {name: find_row(state, "apps", stack, name).revision for name in list_succeeded(state, stack)}
+def map_completed_revisions(state: State, stack: str) -> dict[str, int]:
+    return {
+        name: find_row_by_name(state, "apps", stack, name).revision for name in list_succeeded_one_shots(state, stack)
+    }
 
 
 def record_rollback(draft: Draft, row: StackDeploy) -> None:
@@ -72,11 +85,11 @@ def record_rollback(draft: Draft, row: StackDeploy) -> None:
 
     These services have served before, so they need not wait for any migration, even one that failed.
     """
-    apps = (app for app in list_rows(draft.state, "apps", row.stack) if short(app.name) not in row.down)
+    apps = (app for app in list_stack_members(draft.state, "apps", row.stack) if short(app.name) not in row.down)
     started = {
         short(app.name): get_next_revision(draft.state, app)
         for app in sorted(apps, key=lambda app: app.name)
-        if not must_complete(draft.state, app)
+        if not is_completion_awaited(draft.state, app)
     }
     update(draft, row.stack, started=started)
 
@@ -86,25 +99,25 @@ def record_result(draft: Draft, row: StackDeploy) -> None:
     if draft.state.feature_level < STACK_STATES or row.status is StackDeployStatus.SUPERSEDED:
         return
     stack = row.stack
-    update(draft, stack, completed=map_completed(draft.state, stack))
+    update(draft, stack, completed=map_completed_revisions(draft.state, stack))
     if row.status is StackDeployStatus.SUCCEEDED:
-        make_current(draft, row)
+        set_current_deploy(draft, row)
         update(draft, stack, baseline=None, started={})
     elif row.status is StackDeployStatus.ROLLED_BACK:
-        if (kept := _find_kept_deploy(draft.state, row)) is not None:
-            make_current(draft, kept)
-        if not list_rejected(draft.state, stack):
+        if (kept := _find_rollback_target(draft.state, row)) is not None:
+            set_current_deploy(draft, kept)
+        if not list_failed_migrations(draft.state, stack):
             update(draft, stack, baseline=None)
-        apps = list_rows(draft.state, "apps", stack)
+        apps = list_stack_members(draft.state, "apps", stack)
         if all(has_succeeded(draft.state, app) for app in apps if is_migration(draft.state, app)):
             update(draft, stack, started={})
 
 
-def make_current(draft: Draft, row: StackDeploy) -> None:
+def set_current_deploy(draft: Draft, row: StackDeploy) -> None:
     """Make a deploy the current one, and record which of its one-shots have succeeded."""
     if draft.state.feature_level < STACK_STATES:
         return
-    completed = {name for name in list_succeeded(draft.state, row.stack) if name not in row.overridden}
+    completed = {name for name in list_succeeded_one_shots(draft.state, row.stack) if name not in row.overridden}
     completed.update(name for name, each in row.migrations.items() if each.status == "succeeded")
     objects = replace(row.objects, completed=sorted(completed.intersection(row.objects.apps)))
     stored, previous = draft.state.stack_deploys[row.id], find_current_deploy(draft.state, row.stack)
@@ -115,13 +128,13 @@ def make_current(draft: Draft, row: StackDeploy) -> None:
     update(draft, row.stack, current=current)
 
 
-def _find_kept_deploy(state: State, row: StackDeploy) -> StackDeploy | None:
+def _find_rollback_target(state: State, row: StackDeploy) -> StackDeploy | None:
     """Return the superseded deploy that the rollback of `row` returned to, or None.
 
     Only a deploy whose mode is not `atomic` can be such a target.
     """
     current = find_current_deploy(state, row.stack)
-    present = capture(state, row.stack, ReplacedObjects())
+    present = capture_stack_members(state, row.stack, ReplacedObjects())
     for each in reversed(list_deploys(state, row.stack)):
         if current is not None and each.number <= current.number:
             break
@@ -136,7 +149,7 @@ def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> Non
     state, stack = draft.state, row.stack
     if state.feature_level < STACK_STATES:
         return
-    objects = capture(state, stack, ReplacedObjects())
+    objects = capture_stack_members(state, stack, ReplacedObjects())
     if not (objects.apps or objects.jobs):
         return
     if saved is None:
@@ -157,6 +170,6 @@ def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> Non
     update(draft, stack, current=current, baseline=None, started={}, completed={})
 
 
-def forget(draft: Draft, stack: str) -> None:
+def delete_stack_state(draft: Draft, stack: str) -> None:
     if stack in draft.state.stack_states:
         draft.delete(StackState, stack)

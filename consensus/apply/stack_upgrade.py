@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from consensus.apply import rollout, stack_state
 from consensus.apply.draft import Draft
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_migrations import attach_migrations, list_migrations
-from consensus.apply.stack_objects import capture, list_rows
+from consensus.apply.stack_objects import capture_stack_members, list_stack_members
 from consensus.apply.task import restore_completion
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -22,7 +22,13 @@ from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.apps.dependencies import has_ended
 from consensus.queries.backups.restores import list_restores
 from consensus.queries.stacks.inferred_state import infer_current_deploy
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.stacks.stack_deploys import (
+    find_checkpoint,
+    find_row_by_name,
+    is_migration,
+    list_deploys,
+    list_replicas,
+)
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -36,20 +42,23 @@ def derive_stack_states(draft: Draft) -> None:
         for row in list_deploys(draft.state, stack):
             if row.status is StackDeployStatus.SUCCEEDED:
                 migrations = dict.fromkeys(list_migrations(row.objects), Migration(status=MigrationStatus.SUCCEEDED))
-                draft.put(replace(row, objects=_mark_completed(row.objects), migrations=migrations))
+                draft.put(replace(row, objects=_mark_migrations_completed(row.objects), migrations=migrations))
         if (known := draft.state.last_deploys.get(stack)) is not None:
-            present = capture(draft.state, stack, ReplacedObjects())
-            earlier = known.earlier and _mark_replaced(known.earlier, present)
-            draft.put(replace(known, before=_mark_replaced(known.before, present), earlier=earlier))
-        _derive(draft, stack)
+            present = capture_stack_members(draft.state, stack, ReplacedObjects())
+            earlier = known.earlier and _mark_checkpoint_completions(known.earlier, present)
+            draft.put(replace(known, before=_mark_checkpoint_completions(known.before, present), earlier=earlier))
+        _derive_stack_state(draft, stack)
 
 
-def _derive(draft: Draft, stack: str) -> None:
+def _derive_stack_state(draft: Draft, stack: str) -> None:
     newest = list_deploys(draft.state, stack)[-1]
     restores = [each for each in list_restores(draft.state, stack) if each.swapped_at_s is not None]
     is_restored = bool(restores) and (restores[-1].swapped_at_s or 0.0) > newest.created_at_s
     repaired = {} if is_restored else _restore_migrations(draft, stack)
-    started, completed = stack_state.map_started(draft.before, stack), stack_state.map_completed(draft.state, stack)
+    started, completed = (
+        stack_state.map_running_revisions(draft.before, stack),
+        stack_state.map_completed_revisions(draft.state, stack),
+    )
     current, baseline = None, None
     if (row := infer_current_deploy(draft.state, stack)) is not None:
         objects = (
@@ -58,20 +67,22 @@ def _derive(draft: Draft, stack: str) -> None:
         draft.put(replace(row, objects=objects))
         current = CurrentDeploy(number=row.number, created_at_s=row.created_at_s, source=row.source, objects=objects)
     if is_restored:
-        objects = _mark_completed(capture(draft.state, stack, ReplacedObjects()))
+        objects = _mark_migrations_completed(capture_stack_members(draft.state, stack, ReplacedObjects()))
         current = replace(current or CurrentDeploy(), restore=restores[-1].number, objects=objects)
     elif newest.status not in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK):
         baseline = _derive_baseline(draft.state, newest, current)
         draft.put(attach_migrations(draft.state, newest))
         for name in baseline.completed:
-            if (app := find_row(draft.state, "apps", stack, name)) and _has_spec(draft.state, app, baseline.apps[name]):
+            if (app := find_row_by_name(draft.state, "apps", stack, name)) and _app_matches_spec(
+                draft.state, app, baseline.apps[name]
+            ):
                 completed[name] = app.revision
     if baseline is None:
         started = started if newest.status is StackDeployStatus.ROLLED_BACK and not repaired else {}
     else:
         # The old rules made these revisions wait for the newer migration.
-        apps = (app for app in list_rows(draft.state, "apps", stack) if not is_migration(draft.state, app))
-        old = (app for app in apps if _has_spec(draft.state, app, baseline.apps.get(short(app.name))))
+        apps = (app for app in list_stack_members(draft.state, "apps", stack) if not is_migration(draft.state, app))
+        old = (app for app in apps if _app_matches_spec(draft.state, app, baseline.apps.get(short(app.name))))
         waiting = {*newest.down, *(each.name for each in newest.changes if each.change in ("create", "start"))}
         started |= {short(app.name): app.revision for app in old if short(app.name) not in waiting}
     started, completed = dict(sorted(started.items())), dict(sorted(completed.items()))
@@ -81,7 +92,7 @@ def _derive(draft: Draft, stack: str) -> None:
 def _derive_baseline(state: State, newest: StackDeploy, current: CurrentDeploy | None) -> ReplacedObjects:
     if (known := find_checkpoint(state, newest)) is None:
         return ReplacedObjects() if current is None else current.objects
-    present, before = capture(state, newest.stack, ReplacedObjects()), known.before
+    present, before = capture_stack_members(state, newest.stack, ReplacedObjects()), known.before
     return replace(
         before,
         apps={name: each for name, each in sorted((present.apps | before.apps).items()) if each},
@@ -91,20 +102,20 @@ def _derive_baseline(state: State, newest: StackDeploy, current: CurrentDeploy |
     )
 
 
-def _mark_completed(objects: ReplacedObjects) -> ReplacedObjects:
+def _mark_migrations_completed(objects: ReplacedObjects) -> ReplacedObjects:
     names = (name for name in list_migrations(objects) if name in objects.apps and name not in objects.down)
     return replace(objects, completed=list(names))
 
 
-def _mark_replaced(replaced: ReplacedObjects, present: ReplacedObjects) -> ReplacedObjects:
+def _mark_checkpoint_completions(replaced: ReplacedObjects, present: ReplacedObjects) -> ReplacedObjects:
     if replaced == ReplacedObjects():
         return replaced
     whole = replace(replaced, apps=present.apps | replaced.apps, jobs=present.jobs | replaced.jobs)
-    return replace(replaced, completed=_mark_completed(whole).completed)
+    return replace(replaced, completed=_mark_migrations_completed(whole).completed)
 
 
-def _has_spec(state: State, app: App, spec: AppSpec | None, stored: AppSpec | None = None) -> bool:
-    written = as_written(state, stored or app.spec, pins=True)
+def _app_matches_spec(state: State, app: App, spec: AppSpec | None, stored: AppSpec | None = None) -> bool:
+    written = to_user_facing_spec(state, stored or app.spec, pins=True)
     return spec is not None and replace(written, replicas=spec.replicas) == spec
 
 
@@ -120,18 +131,20 @@ def _restore_migrations(draft: Draft, stack: str) -> dict[str, AppSpec | None]:
     is_manual = changes[-1].source.kind == "rollback" and changes[-1].status is StackDeployStatus.SUCCEEDED
     if not (is_manual or changes[-1].status is StackDeployStatus.ROLLED_BACK):
         return {}
-    apps = {short(app.name): app for app in list_rows(state, "apps", stack)}
+    apps = {short(app.name): app for app in list_stack_members(state, "apps", stack)}
     migrations = {name: app for name, app in apps.items() if is_migration(state, app)}
     good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED and row.source.kind != "rollback"]
     others = [name for name in apps if name not in migrations]
-    matching = [row for row in good if all(_has_spec(state, apps[name], row.objects.apps.get(name)) for name in others)]
+    matching = [
+        row for row in good if all(_app_matches_spec(state, apps[name], row.objects.apps.get(name)) for name in others)
+    ]
     targets = matching or ([] if is_manual else good)
     repaired = {}
     for name, app in sorted(migrations.items()) if targets else ():
         wanted = targets[-1].objects.apps.get(name)
         is_running = any(task.node_id is not None and not has_ended(task) for task in list_replicas(state, app))
         revisions = [each.revision for each in app.history]
-        found = [each for each in revisions if _has_spec(state, app, wanted, state.specs[app.name, each])]
+        found = [each for each in revisions if _app_matches_spec(state, app, wanted, state.specs[app.name, each])]
         if found and not (app.rollout or is_running):
             spec = state.specs[app.name, found[-1]].sized(app.spec.replicas)
             if found[-1] != app.revision:

@@ -21,7 +21,7 @@ from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
 EXHAUSTED, EXHAUSTED6 = AlertKind.OVERLAY_EXHAUSTED, AlertKind.OVERLAY_EXHAUSTED_IPV6
 
 
-def extend(draft: Draft, command: ExtendOverlay) -> AnyOutcome:
+def add_address_range(draft: Draft, command: ExtendOverlay) -> AnyOutcome:
     cluster = draft.state.cluster
     if cluster is None:
         return conflict("the cluster is not founded yet")
@@ -54,13 +54,13 @@ def allocate_subnets(draft: Draft) -> None:
         ("subnet", network.ranges, EXHAUSTED, "got no subnet, and its containers are reached through published ports"),
         ("subnet6", network.ranges6, EXHAUSTED6, "got no IPv6 subnet, and its containers have IPv4"),
     ):
-        lacking = _assign(draft, field, ranges) if ranges else []
+        lacking = _assign_free_subnets(draft, field, ranges) if ranges else []
         _update_alert(draft, kind, lacking, words)
 
 
-def _assign(draft: Draft, field: str, ranges: tuple[str, ...]) -> list[str]:
+def _assign_free_subnets(draft: Draft, field: str, ranges: tuple[str, ...]) -> list[str]:
     """Assign free subnets, and return the ids of the nodes for which there was none."""
-    lacking = sorted(node.id for node in draft.state.nodes.values() if _lacks(node, field))
+    lacking = sorted(node.id for node in draft.state.nodes.values() if _needs_subnet(node, field))
     if lacking:
         taken = {getattr(node, field) for node in draft.state.nodes.values()}
         free = (subnet for subnet in subnets(ranges) if subnet not in taken)
@@ -70,12 +70,12 @@ def _assign(draft: Draft, field: str, ranges: tuple[str, ...]) -> list[str]:
     return lacking
 
 
-def _lacks(node: Node, field: str) -> bool:
+def _needs_subnet(node: Node, field: str) -> bool:
     return getattr(node, field) is None and node.facts.overlay is not OverlayMode.OFF
 
 
 def _update_alert(draft: Draft, kind: AlertKind, lacking: list[str], words: str) -> None:
-    alert_id = kind.id_of()
+    alert_id = kind.get_lifecycle_id()
     is_raised = alert_id in draft.state.alerts
     if lacking and not is_raised:
         message = (

@@ -11,7 +11,7 @@ from consensus.apply import app as apps
 from consensus.apply import deployment
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import list_migrations
-from consensus.apply.stack_objects import list_rows
+from consensus.apply.stack_objects import list_stack_members
 from consensus.apply.stack_rollouts import find_running_deployment, find_target_spec
 from consensus.commands import DeleteApp
 from consensus.log.features import STACK_STATES
@@ -21,10 +21,10 @@ from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeploy
 from consensus.outcomes import Refusal
 from consensus.queries.apps.dependencies import has_ended
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, list_replicas
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row_by_name, list_replicas
 
 
-def cancel_dropped(draft: Draft, previous: StackDeploy, row: StackDeploy) -> list[str]:
+def cancel_dropped_migrations(draft: Draft, previous: StackDeploy, row: StackDeploy) -> list[str]:
     """Cancel the migrations of `previous` that its successor `row` does not have. Return the warnings for the user."""
     checkpoint = find_checkpoint(draft.state, row)
     if draft.state.feature_level < STACK_STATES or previous.status.is_final or checkpoint is None:
@@ -35,7 +35,7 @@ def cancel_dropped(draft: Draft, previous: StackDeploy, row: StackDeploy) -> lis
     dropped = previous.migrations.keys() - {*declared, *list_migrations(row.objects), *previous.overridden}
     warnings = []
     for name in sorted(dropped.intersection(replaced)):
-        app = find_row(draft.state, "apps", row.stack, name)
+        app = find_row_by_name(draft.state, "apps", row.stack, name)
         if app is not None and (result := _cancel(draft, row, app, created)):
             warnings.append(f"the pending migration {name} of deploy {previous.number} {result}")
     return warnings
@@ -52,11 +52,15 @@ def _cancel(draft: Draft, row: StackDeploy, migration: App, created: Collection[
     if not is_new and (update is None or update.new_revision in started):
         return ""
     # Services that wait for the migration must not start without it, based on the result of an older run.
-    members = sorted(list_rows(state, "apps", row.stack), key=lambda app: app.name)
-    added = (app for app in members if short(app.name) in created and _awaits(app.spec, name))
+    members = sorted(list_stack_members(state, "apps", row.stack), key=lambda app: app.name)
+    added = (app for app in members if short(app.name) in created and _depends_on_completion(app.spec, name))
     if not is_new and (first := next(added, None)) is not None:
         return f"still runs, because the new service {short(first.name)} waits for it"
-    waiting = [find_running_deployment(state, app) for app in members if _awaits(find_target_spec(state, app), name)]
+    waiting = [
+        find_running_deployment(state, app)
+        for app in members
+        if _depends_on_completion(find_target_spec(state, app), name)
+    ]
     for each in filter(None, (*waiting, None if is_new else update)):
         outcome = deployment.abort(draft, each.id, f"deploy {row.number} of the stack supersedes it")
         if isinstance(outcome, Refusal):
@@ -66,6 +70,6 @@ def _cancel(draft: Draft, row: StackDeploy, migration: App, created: Collection[
     return "was cancelled"
 
 
-def _awaits(spec: AppSpec, name: str) -> bool:
+def _depends_on_completion(spec: AppSpec, name: str) -> bool:
     needs = (each for each in spec.depends_on if each.condition == "completed")
     return any(each.app.removeprefix(f"{spec.namespace}/") == name for each in needs)

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from consensus.apply import run, versions
 from consensus.apply.draft import Draft
-from consensus.apply.slots import free_slots
-from consensus.apply.volume import bind_first
+from consensus.apply.slots import choose_free_slots
+from consensus.apply.volume import bind_unbound_volumes
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
 from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
 from consensus.model.app import App, ObservedPorts
@@ -26,12 +26,12 @@ from consensus.queries.apps.dependencies import has_ended, keeps_old_revision
 from consensus.queries.apps.devices import map_device_holders
 from consensus.queries.apps.expected_ports import collect_declared_ports
 from consensus.queries.apps.lost_replicas import is_on_lost_node, is_stranded
-from consensus.queries.backups.restores import is_task_held
-from consensus.queries.stacks.operations import find_task_conflict
-from consensus.queries.stacks.stack_state import is_withheld
+from consensus.queries.backups.restores import is_task_blocked_by_restore
+from consensus.queries.stacks.operations import find_migration_conflict
+from consensus.queries.stacks.stack_state import is_blocked_by_rollback
 from consensus.queries.volumes.volume_groups import may_mount_on
 from consensus.queries.volumes.volume_moves import find_resuming_node
-from consensus.queries.volumes.writers import is_of_app, waits_for_node
+from consensus.queries.volumes.writers import belongs_to_app, must_wait_for_lost_node
 
 
 def create_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
@@ -43,7 +43,7 @@ def create_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
 
 def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
     return Task(
-        id=f"{short(app.name)}.{slot}.{draft.mint()}",
+        id=f"{short(app.name)}.{slot}.{draft.generate_id()}",
         app=app.name,
         slot=slot,
         revision=revision,
@@ -56,16 +56,16 @@ def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
 def restore_completion(draft: Draft, app: App) -> None:
     """Give a one-shot app completed tasks without containers, so that an earlier success is not run again."""
     status = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True, message="completed earlier; not run again")
-    _restore_result(draft, app, status)
+    _create_finished_tasks(draft, app, status)
 
 
-def restore_failure(draft: Draft, app: App) -> None:
+def mark_app_failed(draft: Draft, app: App) -> None:
     """Give a migration failed tasks, so that it runs again only on an explicit start or a deploy."""
     message = "this version has not succeeded; the next start or deploy runs it"
-    _restore_result(draft, app, TaskStatus(state=TaskState.FAILED, final=True, message=message))
+    _create_finished_tasks(draft, app, TaskStatus(state=TaskState.FAILED, final=True, message=message))
 
 
-def _restore_result(draft: Draft, app: App, status: TaskStatus) -> None:
+def _create_finished_tasks(draft: Draft, app: App, status: TaskStatus) -> None:
     kept = set()
     for task in draft.state.list_app_tasks(app.name):
         has_result = task.status.final and task.status.state is status.state
@@ -75,7 +75,9 @@ def _restore_result(draft: Draft, app: App, status: TaskStatus) -> None:
         else:
             retire(draft, task)
     slots = (
-        sorted(app.places.keys() - kept) if app.spec.is_global else free_slots(kept, app.spec.replicas - len(kept), ())
+        sorted(app.places.keys() - kept)
+        if app.spec.is_global
+        else choose_free_slots(kept, app.spec.replicas - len(kept), ())
     )
     for slot in slots:
         draft.put_task(replace(_make_task(draft, app, slot, app.revision), status=status))
@@ -90,18 +92,18 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
         if placement.node_id is None:
             draft.put_task(replace(task, placement_message=placement.message, waits_for=placement.waits_for))
             continue
-        if task.app in draft.state.apps and is_withheld(draft.state, draft.state.apps[task.app]):
+        if task.app in draft.state.apps and is_blocked_by_rollback(draft.state, draft.state.apps[task.app]):
             continue
         node = draft.state.nodes.get(placement.node_id)
-        if node is not None and _can_place_on(draft, node, task) and not is_task_held(draft.state, task):
-            if find_task_conflict(draft.state, task) is not None:
+        if node is not None and _can_place_on(draft, node, task) and not is_task_blocked_by_restore(draft.state, task):
+            if find_migration_conflict(draft.state, task) is not None:
                 continue
             if not may_mount_on(draft.state, task, node.id) or not _reserve_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)
             draft.put_task(task)
-            bind_first(draft, task)
+            bind_unbound_volumes(draft, task)
     return Done()
 
 
@@ -154,7 +156,7 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
         if task is None:
             continue
         if command.preempted_by and task.wanted:
-            task = _preempt(draft, task, command.preempted_by)
+            task = _record_preemption(draft, task, command.preempted_by)
         if task.run:
             run.stop(draft, task)
             continue
@@ -165,7 +167,7 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
     return Done()
 
 
-def _preempt(draft: Draft, task: Task, by: str) -> Task:
+def _record_preemption(draft: Draft, task: Task, by: str) -> Task:
     """Record in a task that the app `by` has preempted it, and emit an event."""
     by_app = draft.state.apps.get(by)
     foreign = by_app is not None and by_app.spec.namespace != draft.state.resolve_spec(task).namespace
@@ -185,7 +187,7 @@ def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
         if task is None or task.node_id is None:
             continue
         node = draft.state.nodes.get(task.node_id)
-        if node is None or not node.holds_tasks:
+        if node is None or not node.has_live_tasks:
             release(draft, task)
     return Done()
 
@@ -195,7 +197,7 @@ def release(draft: Draft, task: Task) -> None:
 
     A permanently finished task is kept without a node. Any other task is deleted, and replaced if it is still desired.
     """
-    if not draft.state.has_finished_for_good(task):
+    if not draft.state.is_permanently_finished(task):
         forget(draft, task, recreate=task.wanted)
         return
     if task.status.engine_id is not None:
@@ -210,7 +212,7 @@ def retire(draft: Draft, task: Task) -> None:
     If no agent can remove it, delete the task immediately, unless its successor must wait for it to end.
     """
     node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
-    if node is None or not (node.holds_tasks or waits_for_node(draft.state, task)):
+    if node is None or not (node.has_live_tasks or must_wait_for_lost_node(draft.state, task)):
         forget(draft, task, recreate=False)
         return
     if task.desired_state is not DesiredState.REMOVED:
@@ -218,7 +220,7 @@ def retire(draft: Draft, task: Task) -> None:
         retired = replace(task, desired_state=DesiredState.REMOVED)
         draft.put_task(retired)
         if was_serving:
-            _emit_service(draft, retired)
+            _emit_service_updated(draft, retired)
 
 
 def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
@@ -229,12 +231,12 @@ def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
     draft.delete_task(task)
     if task.status.state is TaskState.RUNNING:
         node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
-        state = TaskState.STOPPED if node is not None and node.holds_tasks else TaskState.LOST
+        state = TaskState.STOPPED if node is not None and node.has_live_tasks else TaskState.LOST
         _emit(draft, EventType.CONTAINER_STOPPED, replace(task, status=TaskStatus(state=state)))
     if task.status.engine_id is not None:
         _emit(draft, EventType.CONTAINER_DELETED, task, status="deleted")
     if task.serving:
-        _emit_service(draft, task)
+        _emit_service_updated(draft, task)
     if task.run:
         run.on_task_lost(draft, task)
     app = draft.state.apps.get(task.app)
@@ -250,7 +252,7 @@ def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
     if node is None:
         return not_found("node", command.node_id)
     if node.status in (NodeStatus.LOST, NodeStatus.LEFT):
-        return _refuse_lost(command.node_id, node.status)
+        return _refuse_lost_node_report(command.node_id, node.status)
     for item in command.reports:
         task = draft.state.tasks.get(item.task_id)
         if task is not None and task.node_id == node.id and item.status.follows(task.status):
@@ -275,15 +277,15 @@ def _restart_deployment_deadline(draft: Draft, task: Task) -> None:
         draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
 
 
-def _refuse_lost(node_id: str, status: NodeStatus) -> Refusal:
+def _refuse_lost_node_report(node_id: str, status: NodeStatus) -> Refusal:
     return conflict(f"node {node_id!r} is {status}: its daemon must start again before it reports")
 
 
 def _change_status(draft: Draft, old: Task, task: Task) -> None:
     # A recycling task counts as up. Otherwise a worker that exits more often than its update's monitoring period would
     # never pass.
-    is_up = task.serving or task.is_recycling
-    if is_up is not (old.serving or old.is_recycling):
+    is_up = task.serving or task.is_restarting_cleanly
+    if is_up is not (old.serving or old.is_restarting_cleanly):
         task = replace(task, serving_since_s=draft.time_s if is_up else None)
         if task.first_served_at_s is None and not is_up and draft.state.feature_level >= PATIENT_ROLLOUTS:
             task = replace(task, first_served_at_s=old.serving_since_s)
@@ -291,7 +293,7 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
     before, status = old.status, task.status
     if status.engine_id is not None and status.engine_id != before.engine_id:
         _emit(draft, EventType.CONTAINER_CREATED, task, status="created")
-    _emit_run(draft, before, task)
+    _emit_start_stop_events(draft, before, task)
     if task.health is not old.health and Health.UNKNOWN is not task.health:
         _emit(
             draft,
@@ -303,11 +305,11 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
         )
     in_parts = isinstance(before.service_health, dict) or isinstance(status.service_health, dict)
     if old.serving != task.serving or (in_parts and before.service_health != status.service_health):
-        _emit_service(draft, task)
+        _emit_service_updated(draft, task)
     if status.image_architecture:
         _record_architecture(draft, task)
     if status.started_at_s not in (None, before.started_at_s):
-        versions.record_access(draft, task)
+        versions.record_secret_access(draft, task)
     if task.serving and (status.ports != before.ports or not old.serving):
         _record_ports(draft, task)
     if task.run:
@@ -317,14 +319,14 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
 def _record_ports(draft: Draft, task: Task) -> None:
     """Record a serving replica's listening ports for its successors, which may start after it is gone."""
     app, ports = draft.state.apps.get(task.app), task.status.ports
-    if ports is not None and app is not None and is_of_app(app, task):
+    if ports is not None and app is not None and belongs_to_app(app, task):
         declared = collect_declared_ports(draft.state.specs[task.app, task.revision]).intersection(ports)
         observed = ObservedPorts(app=app.name, ports=ports, declared=tuple(sorted(declared)))
         if draft.state.observed_ports.get(app.name) != observed:
             draft.put(observed)
 
 
-def _emit_run(draft: Draft, before: TaskStatus, task: Task) -> None:
+def _emit_start_stop_events(draft: Draft, before: TaskStatus, task: Task) -> None:
     """Emit container started and stopped events. A run that was too short to be reported as running gets both."""
     status = task.status
     was_running, runs = before.state is TaskState.RUNNING, status.state is TaskState.RUNNING
@@ -361,7 +363,7 @@ def _emit(draft: Draft, event_type: EventType, task: Task, **more: Any) -> None:
     draft.emit(event_type, resources, **{**about, **more})
 
 
-def _emit_service(draft: Draft, task: Task) -> None:
+def _emit_service_updated(draft: Draft, task: Task) -> None:
     app = draft.state.apps.get(task.app)
     for service in () if app is None else app.service_names:
         resources = [f"service/{service}", f"app/{task.app}"]

@@ -40,7 +40,7 @@ from consensus.queries.namespaces import NAMED_TABLES
 from consensus.queries.volumes.mirror_quota import count_tenant_use
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from consensus.store.tenancy import use_of_tenant
+from consensus.store.tenancy import compute_tenant_usage
 
 
 def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
@@ -52,7 +52,7 @@ def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
     if refusal is not None:
         return refusal
     draft.put_tenant(tenant)
-    emit(draft, EventType.TENANT_CREATED, tenant)
+    emit_tenant_event(draft, EventType.TENANT_CREATED, tenant)
     return _check_isolation_level(draft, tenant) or Done()
 
 
@@ -66,7 +66,7 @@ def update(draft: Draft, command: UpdateTenant) -> AnyOutcome:
     changes: dict[str, Any] = {name: value for name, value in given.items() if name not in ("tenant_id", "quotas")}
     if command.quotas is not None:
         changes["resource_quotas"] = convert({**structs.asdict(tenant.resource_quotas), **command.quotas}, Quotas)
-    _change(draft, tenant, **changes)
+    _update_tenant_fields(draft, tenant, **changes)
     return _check_isolation_level(draft, draft.state.tenants[tenant.id]) or Done()
 
 
@@ -84,11 +84,11 @@ def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
             for run in state.list_runs(name):
                 if not run.status.finished:
                     runs.finish(draft, run, JobRunStatus.STOPPED, "the tenant was suspended")
-    _change(draft, tenant, suspended=command.suspended)
+    _update_tenant_fields(draft, tenant, suspended=command.suspended)
     return Done()
 
 
-def assign(draft: Draft, command: AssignNamespace) -> AnyOutcome:
+def assign_namespace(draft: Draft, command: AssignNamespace) -> AnyOutcome:
     tenant = draft.state.tenants.get(command.tenant_id)
     if tenant is None:
         return not_found("tenant", command.tenant_id)
@@ -96,7 +96,7 @@ def assign(draft: Draft, command: AssignNamespace) -> AnyOutcome:
     if not command.assigned:
         if name not in tenant.namespaces:
             return not_found(f"namespace of tenant {tenant.id!r} called", name)
-        _change(draft, tenant, namespaces=[each for each in tenant.namespaces if each != name])
+        _update_tenant_fields(draft, tenant, namespaces=[each for each in tenant.namespaces if each != name])
         return Done()
     if name in tenant.namespaces:
         return Done()
@@ -104,8 +104,8 @@ def assign(draft: Draft, command: AssignNamespace) -> AnyOutcome:
     if previous is not None:
         if previous.id != command.previous:
             return _check_namespaces_free(draft, [name]) or Done()
-        _change(draft, previous, namespaces=[each for each in previous.namespaces if each != name])
-    _change(draft, draft.state.tenants[tenant.id], namespaces=[*tenant.namespaces, name])
+        _update_tenant_fields(draft, previous, namespaces=[each for each in previous.namespaces if each != name])
+    _update_tenant_fields(draft, draft.state.tenants[tenant.id], namespaces=[*tenant.namespaces, name])
     return _check_isolation_level(draft, draft.state.tenants[tenant.id]) or Done()
 
 
@@ -119,7 +119,7 @@ def set_member(draft: Draft, command: SetMember) -> AnyOutcome:
     members = {user_id: role for user_id, role in tenant.members.items() if user_id != command.user_id}
     if command.role is not None:
         members[command.user_id] = command.role
-    _change(draft, tenant, members=members)
+    _update_tenant_fields(draft, tenant, members=members)
     return Done()
 
 
@@ -134,7 +134,7 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
         return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` deletes them, too")
     draft.delete_tenant(tenant)
-    emit(draft, EventType.TENANT_DELETED, tenant)
+    emit_tenant_event(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):
         _release(draft, user)
     if draft.state.feature_level >= BOUND_CREDENTIALS:
@@ -162,7 +162,7 @@ def _revoke_scopes(draft: Draft, tenant_id: str) -> None:
 
 def _release(draft: Draft, user: User) -> None:
     """Delete a user who was created for a deleted tenant, unless the user now has roles, groups or other tenants."""
-    if users.has_uses_beyond(draft.state, user, user.tenant):
+    if users.has_access_beyond_tenant(draft.state, user, user.tenant):
         draft.put(replace(user, tenant=""))
     else:
         users.delete(draft, DeleteUser(user_id=user.id))
@@ -187,7 +187,7 @@ def _check_namespaces_free(draft: Draft, namespaces: Iterable[str]) -> Refusal |
     return None
 
 
-def _change(draft: Draft, tenant: Tenant, **changes: Any) -> None:
+def _update_tenant_fields(draft: Draft, tenant: Tenant, **changes: Any) -> None:
     changed = replace(tenant, **changes)
     if changed != tenant:
         if replace(changed, members=tenant.members) != tenant:
@@ -195,10 +195,10 @@ def _change(draft: Draft, tenant: Tenant, **changes: Any) -> None:
             draft.touched_apps.update(list_keys(draft.state, "apps", *tenant.namespaces, *changed.namespaces))
         changed = replace(changed, updated_at_s=draft.time_s)
         draft.put_tenant(changed)
-        emit(draft, EventType.TENANT_UPDATED, changed)
+        emit_tenant_event(draft, EventType.TENANT_UPDATED, changed)
 
 
-def emit(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
+def emit_tenant_event(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
     status = "suspended" if tenant.suspended else "active"
     draft.emit(event_type, [f"tenant/{tenant.id}"], id=tenant.id, name=tenant.name, status=status)
 
@@ -219,7 +219,7 @@ def check_isolation(draft: Draft) -> Refusal | None:
 
 def _check_isolation_level(draft: Draft, tenant: Tenant) -> Refusal | None:
     """Return a refusal if the cluster, or an existing object, is incompatible with the tenant's isolation level."""
-    if not tenant.isolates:
+    if not tenant.is_network_isolated:
         return None
     state = draft.state
     if state.nodes and not any(map(state.filters_packets, state.nodes)):
@@ -227,7 +227,9 @@ def _check_isolation_level(draft: Draft, tenant: Tenant) -> Refusal | None:
             f"isolation_level: {tenant.isolation_level} needs the network between containers, which no node has"
         )
     # Report the first one by name, so that all nodes produce the same message.
-    isolated = [name for each in (tenant, *state.tenants.values()) if each.isolates for name in each.namespaces]
+    isolated = [
+        name for each in (tenant, *state.tenants.values()) if each.is_network_isolated for name in each.namespaces
+    ]
     tables = ("apps", "jobs", "volumes")
     rows = (getattr(state, table)[key] for table in tables for key in list_keys(state, table, *isolated))
     return next((refusal for row in rows if (refusal := _check_row_isolation(state, row)) is not None), None)
@@ -236,7 +238,7 @@ def _check_isolation_level(draft: Draft, tenant: Tenant) -> Refusal | None:
 def _check_row_isolation(state: State, row: App | AppSpec | Job | Volume) -> Refusal | None:
     spec = row.spec if isinstance(row, App | Job) else row
     tenant = state.find_tenant(spec.namespace)
-    if tenant is None or not tenant.isolates:
+    if tenant is None or not tenant.is_network_isolated:
         return None
     if isinstance(spec, Volume):
         wanted = ["type: hostpath"] if spec.type == "hostpath" else []
@@ -277,7 +279,7 @@ def check_quotas(draft: Draft) -> Refusal | None:
         if tenant is None or known is None or known.namespaces != tenant.namespaces:
             continue
         has_room = tenant.resource_quotas.storage_limit is None and not tenant.suspended
-        count = use_of_tenant if has_room else count_tenant_use
+        count = compute_tenant_usage if has_room else count_tenant_use
         used, uses = count(before, tenant), count(draft.state, tenant)
         if tenant.suspended and uses.exceeds(used):
             return conflict(f"tenant {tenant.id!r} is suspended")

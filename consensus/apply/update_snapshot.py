@@ -20,7 +20,7 @@ from consensus.model.update_snapshot import UpdateSnapshot, UpdateSnapshots
 from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
 from consensus.queries.volumes.update_snapshots import get_snapshot_limit, is_in_use, list_update_snapshots
 from consensus.queries.volumes.volume_groups import is_in_pool
@@ -31,7 +31,7 @@ _MAX_STEM_LENGTH = 45
 """Maximum length of a snapshot name's stem, so that with ``-before-`` and ten digits it fits 63 characters."""
 
 
-def list_covered_volumes(state: State, app: App, specs: Iterable[AppSpec]) -> list[Volume]:
+def list_volumes_to_snapshot(state: State, app: App, specs: Iterable[AppSpec]) -> list[Volume]:
     """Return the volumes to snapshot when `app` is updated to `specs`: written volumes in a storage pool."""
     if not state.storage_pools or not get_snapshot_limit(state):
         return []
@@ -52,16 +52,16 @@ def list_written_volumes(state: State, owner: str, specs: Iterable[WorkloadSpec]
     ]
 
 
-def list_reached_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> list[Volume]:
+def list_pre_hook_snapshot_volumes(state: State, app: App, specs: Sequence[AppSpec]) -> list[Volume]:
     """Return the volumes to snapshot before a `pre` hook, including the volumes of the apps that it depends on."""
-    volumes = {volume.name: volume for volume in list_covered_volumes(state, app, specs)}
+    volumes = {volume.name: volume for volume in list_volumes_to_snapshot(state, app, specs)}
     seen, waiting = {app.name}, list(specs)
     while waiting:
         for dependency in waiting.pop().depends_on:
             if dependency.app not in seen and (other := state.apps.get(dependency.app)) is not None:
                 seen.add(other.name)
                 waiting.append(other.spec)
-                covered = list_covered_volumes(state, other, [other.spec])
+                covered = list_volumes_to_snapshot(state, other, [other.spec])
                 volumes.update((volume.name, volume) for volume in covered if volume.namespace == app.spec.namespace)
     return [volumes[name] for name in sorted(volumes)]
 
@@ -78,7 +78,7 @@ def request_snapshot(
     known = list_update_snapshots(state, volume.name)
     # An earlier update that never started a container has left the data as it was.
     is_repair = is_repair and all(each.is_repair for each in known if each.due_for and each.app == app.name)
-    name = _mint_name(draft, volume)
+    name = _generate_snapshot_name(draft, volume)
     others = [
         each for each in known if each.deploy or not each.due_for or (each.app != app.name and each.app in state.apps)
     ]
@@ -91,22 +91,22 @@ def request_deploy_snapshot(
 ) -> str:
     """Request an immediate snapshot for a stack deploy, and return its key. A container of `app` waits for it."""
     due = UpdateSnapshot(
-        name=_mint_name(draft, volume), app=app, due_for=(revision,), is_repair=is_repair, deploy=deploy
+        name=_generate_snapshot_name(draft, volume), app=app, due_for=(revision,), is_repair=is_repair, deploy=deploy
     )
     _put(draft, volume.name, [*list_update_snapshots(draft.state, volume.name), due])
     return due.name
 
 
-def cancel_due(draft: Draft, volume: str, name: str) -> None:
+def cancel_pending_snapshot(draft: Draft, volume: str, name: str) -> None:
     _put(draft, volume, [each for each in list_update_snapshots(draft.state, volume) if each.name != name])
 
 
-def _mint_name(draft: Draft, volume: Volume) -> str:
-    word = f"{short(volume.name)[:_MAX_STEM_LENGTH]}-before-{draft.mint()}"
-    return make_key(map_namespaces(draft.state, "volumes"), volume.namespace, word)
+def _generate_snapshot_name(draft: Draft, volume: Volume) -> str:
+    word = f"{short(volume.name)[:_MAX_STEM_LENGTH]}-before-{draft.generate_id()}"
+    return make_key(make_namespace_lookup(draft.state, "volumes"), volume.namespace, word)
 
 
-def extend_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
+def extend_pending_snapshot(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
     """Make `revisions` also wait for a snapshot that is still due for the app's current revision.
 
     A snapshot can still be due if the app is stopped, for example.
@@ -150,16 +150,16 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
         snapshot=True,
     )
     draft.put(snapshot)
-    copy_record.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
+    copy_record.record_live_copy(draft, name, command.node_id, command.engine_name, line=draft.generate_id())
     if due.deploy:
         # Drop the waiting container's own request, which would take another snapshot of the same data.
         others = [each for each in others if each.app != due.app or due.due_for[0] not in each.due_for or each.hook]
     _put(draft, volume.name, [*others, replace(due, due_for=(), hook="", problem="")])
-    _delete_unused(draft, _list_replaced(draft.state, volume.name, due))
+    _delete_unused(draft, _list_expired_snapshots(draft.state, volume.name, due))
     return Done()
 
 
-def _list_replaced(state: State, volume: str, new: UpdateSnapshot) -> list[str]:
+def _list_expired_snapshots(state: State, volume: str, new: UpdateSnapshot) -> list[str]:
     """Return the snapshots beyond the retention limit.
 
     Stack deploys and each app have separate limits, because one deploy takes several snapshots.
@@ -179,7 +179,7 @@ def forget_volume(draft: Draft, volume: Volume) -> None:
     quotas when their use ends.
     """
     if volume.is_automatic_snapshot:
-        _unlist(draft, volume)
+        _remove_snapshot_record(draft, volume)
     elif volume.name in draft.state.update_snapshots:
         copy = find_live_copy(draft.state, volume.name, volume.node_id)
         taken = [each.name for each in list_update_snapshots(draft.state, volume.name) if not each.due_for]
@@ -209,11 +209,11 @@ def _delete_unused(draft: Draft, names: Iterable[str]) -> None:
                     copy_record.discard(draft, snapshot, copy)
                 else:
                     copy_record.forget_live(draft, copy)
-            _unlist(draft, snapshot)
+            _remove_snapshot_record(draft, snapshot)
             draft.delete(Volume, name)
 
 
-def _unlist(draft: Draft, snapshot: Volume) -> None:
+def _remove_snapshot_record(draft: Draft, snapshot: Volume) -> None:
     volume = snapshot.cloned_from or ""
     _put(draft, volume, [each for each in list_update_snapshots(draft.state, volume) if each.name != snapshot.name])
 

@@ -7,13 +7,13 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from consensus.apply import ownership, second_factor
-from consensus.apply.access import unknown_role
+from consensus.apply.access import check_roles_exist
 from consensus.apply.draft import Draft
 from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
 from consensus.log.features import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import ProviderUser
-from consensus.model.user import ApiKey, RevokedToken, Role, User, trace_lineage
+from consensus.model.user import ApiKey, RevokedToken, Role, User, iter_key_and_ancestors
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.store import lookups
 from consensus.store.state import State
@@ -23,7 +23,7 @@ def create(draft: Draft, command: CreateUser) -> AnyOutcome:
     user = command.user
     if user.id in draft.state.users or any(u.username == user.username for u in draft.state.users.values()):
         return conflict(f"user {user.username!r} already exists")
-    refusal = None if user.tenant and not user.role else unknown_role(draft.state, [user.role])
+    refusal = None if user.tenant and not user.role else check_roles_exist(draft.state, [user.role])
     if refusal is not None:
         return refusal
     draft.put(user)
@@ -37,7 +37,7 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
     if command.password_hash and user.id in draft.state.provider_users:
         return conflict(f"user {user.username!r} logs in at a provider, and has no password")
     role = command.role or user.role
-    refusal = unknown_role(draft.state, [role]) if role else None
+    refusal = check_roles_exist(draft.state, [role]) if role else None
     if refusal is not None:
         return refusal
     if role != Role.ADMIN and _is_last_admin(draft, user.id):
@@ -51,9 +51,9 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
         ),
     )
     if command.password_hash:
-        second_factor.unlock(draft, user.id)
+        second_factor.clear_lockout(draft, user.id)
     if command.revoke_keys:
-        revoke_keys(draft, find_keys(draft.state, user.id))
+        revoke_keys(draft, find_api_key_ids(draft.state, user.id))
     return Done()
 
 
@@ -62,7 +62,7 @@ def plan_password_change(state: State, user_id: str, password_hash: str) -> Upda
     change = UpdateUser(user_id=user_id, password_hash=password_hash)
     if state.feature_level >= BOUND_CREDENTIALS:
         return replace(change, revoke_keys=True)
-    deletions = [DeleteApiKey(key_id) for key_id in sorted(find_keys(state, user_id))]
+    deletions = [DeleteApiKey(key_id) for key_id in sorted(find_api_key_ids(state, user_id))]
     return Batch(commands=[change, *deletions]) if deletions else change
 
 
@@ -90,8 +90,8 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     for _, pipeline in sorted(draft.state.pipelines.items()):
         if pipeline.owner is not None and pipeline.owner.user_id == user.id:
             draft.put(replace(pipeline, owner=None))
-    second_factor.forget(draft, user.id)
-    revoke_keys(draft, find_keys(draft.state, user.id))
+    second_factor.delete_user_factor(draft, user.id)
+    revoke_keys(draft, find_api_key_ids(draft.state, user.id))
     if draft.state.feature_level >= BOUND_CREDENTIALS:
         # Spare the tokens of starting cloud machines: the cluster issued them, and no user has seen them.
         starting = {machine.joining.token_id for machine in draft.state.cloud_machines.values() if machine.joining}
@@ -104,7 +104,7 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
     return Done()
 
 
-def has_uses_beyond(state: State, user: User, tenant_id: str) -> bool:
+def has_access_beyond_tenant(state: State, user: User, tenant_id: str) -> bool:
     """Return whether the user has a role or a group, owns a tenant, or is in a tenant other than `tenant_id`."""
     return (
         bool(user.role)
@@ -122,12 +122,12 @@ def _is_last_admin(draft: Draft, user_id: str) -> bool:
 def create_api_key(draft: Draft, command: CreateApiKey) -> AnyOutcome:
     key, state = command.key, draft.state
     is_bound = state.feature_level >= BOUND_CREDENTIALS
-    rivals = map(state.api_keys.__getitem__, find_keys(state, key.created_by) if is_bound else state.api_keys)
+    rivals = map(state.api_keys.__getitem__, find_api_key_ids(state, key.created_by) if is_bound else state.api_keys)
     if any(other.name == key.name for other in rivals) or (is_bound and key.id in state.api_keys):
         return conflict(f"API key {key.name!r} already exists")
     if key.parent_id and key.parent_id not in state.api_keys:
         return not_found("API key", key.parent_id)
-    refusal = None if key.tenants and not key.role else unknown_role(state, [key.role])
+    refusal = None if key.tenants and not key.role else check_roles_exist(state, [key.role])
     if refusal is not None:
         return refusal
     draft.put(command.key)
@@ -141,20 +141,20 @@ def delete_api_key(draft: Draft, command: DeleteApiKey) -> AnyOutcome:
     return Done()
 
 
-def find_keys(state: State, user_id: str) -> set[str]:
+def find_api_key_ids(state: State, user_id: str) -> set[str]:
     """Return the ids of the user's API keys."""
     return set(state.find(lookups.API_KEYS_BY_CREATOR, user_id))
 
 
-def find_with_descendants(state: State, key_ids: Set[str]) -> set[str]:
+def add_descendant_keys(state: State, key_ids: Set[str]) -> set[str]:
     """Return `key_ids` plus the ids of all keys that were created with those keys, directly or indirectly."""
     keys = state.api_keys
-    return {key.id for key in keys.values() if any(each.id in key_ids for each in trace_lineage(keys, key))}
+    return {key.id for key in keys.values() if any(each.id in key_ids for each in iter_key_and_ancestors(keys, key))}
 
 
 def revoke_keys(draft: Draft, key_ids: Set[str]) -> None:
     """Delete API keys, and the keys and join tokens that were created with them."""
-    revoked = find_with_descendants(draft.state, key_ids)
+    revoked = add_descendant_keys(draft.state, key_ids)
     for key_id in sorted(revoked):
         draft.delete(ApiKey, key_id)
     for token_id, token in sorted(draft.state.join_tokens.items()):

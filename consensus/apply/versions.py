@@ -12,7 +12,7 @@ from consensus.model.event import EventType
 from consensus.model.ownership import lowest_permission_level
 from consensus.model.secret import SecretAccess
 from consensus.model.task import Task
-from consensus.model.versions import KEPT_VERSIONS, Versioned, find_object_key, version_id
+from consensus.model.versions import KEPT_VERSIONS, Versioned, find_kubernetes_origin, version_id
 from consensus.outcomes import Refusal, conflict, invalid
 from consensus.queries.apps import data_uses
 from consensus.queries.security.authors import find_author_permissions, get_version
@@ -55,7 +55,7 @@ def update_author_permissions(draft: Draft, row: Versioned, command: UpdateSecre
         if command.approve not in row.versions:
             return invalid(f"approve: expected one of the versions {row.versions}, got {command.approve}")
         draft.put(replace(get_version(draft.state, row, command.approve), author_rights="nodes"))
-    elif command.author_rights and find_object_key(relabelled) != find_object_key(row):
+    elif command.author_rights and find_kubernetes_origin(relabelled) != find_kubernetes_origin(row):
         # The labels decide which Kubernetes object and key the value appears as, so changing them counts as authorship.
         rights = lowest_permission_level(command.author_rights, find_author_permissions(draft.state, row))
         draft.put(replace(get_version(draft.state, row), author_rights=rights))
@@ -67,7 +67,7 @@ def check_unused(draft: Draft, row: Versioned, noun: str) -> Refusal | None:
     table = TABLE_OF[type(row)].name
     names = data_uses.list_users(draft.state, table, row.name)
     if table == "secrets":
-        names += data_uses.list_other_users(draft.state, row.name)
+        names += data_uses.list_other_secret_consumers(draft.state, row.name)
     if not names:
         return None
     more = f" and {len(names) - 5} more" if len(names) > 5 else ""
@@ -81,11 +81,11 @@ def forget(draft: Draft, row: Versioned, version_type: type[Any]) -> None:
     draft.delete(type(row), row.name)
 
 
-def emit(draft: Draft, event_type: EventType, row: Versioned) -> None:
+def emit_version_event(draft: Draft, event_type: EventType, row: Versioned) -> None:
     draft.emit(event_type, [f"{TABLE_OF[type(row)].kind}/{row.name}"], name=row.name, version=row.version)
 
 
-def record_access(draft: Draft, task: Task) -> None:
+def record_secret_access(draft: Draft, task: Task) -> None:
     """Record the access time of each secret that a newly started container mounts."""
     if not draft.state.secrets:
         return

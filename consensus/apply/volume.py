@@ -17,7 +17,7 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not
 from consensus.queries.stacks.claims import Scope
 from consensus.queries.stacks.operations import explain_refusal
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.replica_volumes import OWNER, explain_taken_volume
+from consensus.queries.volumes.replica_volumes import OWNER, explain_foreign_volume
 from consensus.queries.volumes.volume_groups import make_default_policy
 
 
@@ -30,12 +30,12 @@ def ensure_volumes(draft: Draft, spec: WorkloadSpec) -> None:
         if mount.name not in draft.state.volumes and not mount.per_replica:
             draft.put(Volume(name=mount.name, namespace=spec.namespace, created_at_s=draft.time_s))
     if isinstance(spec, AppSpec) and spec.database is not None:
-        database.protect_volumes(draft, spec)
+        database.set_default_volume_policies(draft, spec)
 
 
 def check_volume_ownership(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
     """Return a refusal if a replica would get an existing volume that was not created for the app."""
-    reason = explain_taken_volume(draft.state, spec, replicas)
+    reason = explain_foreign_volume(draft.state, spec, replicas)
     return conflict(f"volumes: {reason}") if reason else None
 
 
@@ -53,14 +53,16 @@ def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> An
             return outcome
     if volume.type == "local" and volume.node_id is not None:
         if command.engine_name:
-            copy_record.make_live(draft, volume.name, volume.node_id, command.engine_name, line=draft.mint())
+            copy_record.record_live_copy(
+                draft, volume.name, volume.node_id, command.engine_name, line=draft.generate_id()
+            )
         elif volume.cloned_from is None:
             volume_group.set_default_policy(draft, volume.name, per_node=per_node)
-            copy_record.allow_new_copy(draft, volume.name, volume.node_id)
+            copy_record.authorize_empty_copy(draft, volume.name, volume.node_id)
     return Done()
 
 
-def seal_options(draft: Draft, command: SealMountOptions) -> AnyOutcome:
+def encrypt_mount_options(draft: Draft, command: SealMountOptions) -> AnyOutcome:
     volume = draft.state.volumes.get(command.name)
     if volume is None:
         return not_found("volume", command.name)
@@ -70,12 +72,12 @@ def seal_options(draft: Draft, command: SealMountOptions) -> AnyOutcome:
     return Done()
 
 
-def bind_first(draft: Draft, task: Task) -> None:
+def bind_unbound_volumes(draft: Draft, task: Task) -> None:
     """Bind the local volumes of `task` that have no node yet to the node of `task`."""
     spec = draft.state.specs[task.app, task.revision]
     # Bind replicated volumes first, because the others follow them into the storage pool.
     for mount in sorted(spec.all_volumes, key=lambda mount: mount.policy is None or (mount.policy.copies or 1) == 1):
-        name = mount.of_slot(task.slot).name
+        name = mount.resolve_for_replica(task.slot).name
         volume = draft.state.volumes.get(name)
         if volume is None and mount.per_replica:
             volume = Volume(
@@ -87,17 +89,17 @@ def bind_first(draft: Draft, task: Task) -> None:
             if mount.policy is not None:
                 draft.put(mount.policy.apply_to(make_default_policy(draft.state, name)))
         if volume is not None and volume.type == "local" and volume.node_id is None:
-            bind_empty(draft, volume, task)
+            bind_as_empty_volume(draft, volume, task)
         elif volume is not None and task.node_id is not None:
             copy_record.correct_pool_placement(draft, name, task.node_id)
 
 
-def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:
+def bind_as_empty_volume(draft: Draft, volume: Volume, task: Task) -> None:
     """Bind an unbound local volume to the node of `task`, and allow that node to create it empty."""
     volume_group.set_default_policy(draft, volume.name, per_node=bool(task.bound_to))
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
-        copy_record.allow_new_copy(draft, volume.name, task.node_id)
+        copy_record.authorize_empty_copy(draft, volume.name, task.node_id)
 
 
 def used_by(name: str, users: list[Task]) -> Refusal | None:
@@ -117,11 +119,11 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
         return refusal or conflict(f"volume {short(volume.name)!r} is in use, because {reason}")
     if refusal is None:
         backup.delete_volume_schedules(draft, volume.name)
-        database.forget_volume(draft, volume.name)
+        database.reset_for_deleted_volume(draft, volume.name)
         update_snapshot.forget_volume(draft, volume)
         volume_group.leave_group(draft, volume.name, deleted=True)
         copy_record.delete_data(draft, volume)
         if volume.type == "folder":
-            cluster_image.remove_name(draft, RemoveImageName(namespace=volume.namespace, image=volume.image))
+            cluster_image.untag_image(draft, RemoveImageName(namespace=volume.namespace, image=volume.image))
         draft.delete(Volume, volume.name)
     return refusal or Done()

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus.apply import copy_record, legacy_conflicts, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget, retire
-from consensus.apply.volume import bind_first, ensure_volumes, used_by
+from consensus.apply.volume import bind_unbound_volumes, ensure_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
 from consensus.log.features import RESTORED_LINES
 from consensus.model.copy_record import KeptCopy, Undo, copy_id
@@ -21,31 +21,31 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.apps.lost_replicas import list_superseded
-from consensus.queries.backups.undo import can_undo, describe_partial
-from consensus.queries.namespaces import map_namespaces
-from consensus.queries.nodes.resumption import explain_no_restart
-from consensus.queries.stacks.operations import find_switch_conflict
+from consensus.queries.apps.lost_replicas import list_superseded_replicas
+from consensus.queries.backups.undo import describe_partial_copy, supports_undo
+from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.nodes.resumption import explain_restart_blocker
+from consensus.queries.stacks.operations import find_data_replace_conflict
 from consensus.queries.volumes.copy_records import (
     find_live_copy,
     is_lost_or_removed,
     is_member,
-    list_active_users,
-    list_blocking_users,
     list_live_copies,
+    list_tasks_blocking_replace,
+    list_tasks_using_volume,
 )
 from consensus.queries.volumes.replica_volumes import make_owner_labels
-from consensus.queries.volumes.volume_groups import find_companions, list_with_data
+from consensus.queries.volumes.volume_groups import find_comounted_volumes, list_volumes_with_data_on
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 
 
-def refuse_switch(draft: Draft, step: Step, volume: str) -> Refusal | None:
+def check_no_other_operation(draft: Draft, step: Step, volume: str) -> Refusal | None:
     """Return a refusal if another operation is using the volume.
 
     API requests avoid this by queueing first, with `BeginOperation`.
     """
-    claim = find_switch_conflict(draft.state, step, volume) if volume in draft.state.volumes else None
+    claim = find_data_replace_conflict(draft.state, step, volume) if volume in draft.state.volumes else None
     return None if claim is None else conflict(claim.explain_refusal())
 
 
@@ -58,8 +58,8 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
         return invalid(f"node: there is no node {command.node_id!r}")
     if volume.node_id != command.expected:
         return conflict(f"volume {volume.name!r} is on node {volume.node_id} by now")
-    refusal = used_by(volume.name, list_blocking_users(state, volume, command.node_id))
-    refusal = refusal or refuse_switch(draft, Step.VOLUME_RESTORE, volume.name)
+    refusal = used_by(volume.name, list_tasks_blocking_replace(state, volume, command.node_id))
+    refusal = refusal or check_no_other_operation(draft, Step.VOLUME_RESTORE, volume.name)
     if refusal is not None:
         return refusal
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
@@ -70,10 +70,10 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
     source = find_live_copy(state, volume.name, volume.node_id)
     if command.moved and command.engine_name and source is not None and source.status == "present":
         copy_record.discard(draft, volume, source, moved=True)
-        _switch(draft, volume, command.node_id, command.engine_name, line=source.line)
+        _switch_live_copy(draft, volume, command.node_id, command.engine_name, line=source.line)
     else:
         order = Undo(cause=command.cause, index=draft.index) if command.cause else None
-        _restore(draft, volume, command.node_id, command.engine_name, order)
+        _switch_to_restored_copy(draft, volume, command.node_id, command.engine_name, order)
     return Done()
 
 
@@ -83,20 +83,20 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
     if copy is None:
         return not_found("kept copy", command.copy_id)
     if copy.is_partial:
-        return conflict(describe_partial(copy))
+        return conflict(describe_partial_copy(copy))
     if not copy.found or is_lost_or_removed(state, copy.node_id):
         return conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away or has not reported it yet")
-    name = find_or_make_key(map_namespaces(state, "volumes"), copy.namespace, command.volume)
+    name = find_or_make_key(make_namespace_lookup(state, "volumes"), copy.namespace, command.volume)
     volume = state.volumes.get(name) or Volume(
         name=name, namespace=copy.namespace, labels=make_owner_labels(state, name), created_at_s=draft.time_s
     )
     if volume.type != "local" or (volume.snapshot and short(copy.volume) != command.volume):
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
         return conflict(f"volume: expected a local volume or a new name, and {command.volume!r} is {kind}")
-    users = list_blocking_users(state, volume, copy.node_id)
+    users = list_tasks_blocking_replace(state, volume, copy.node_id)
     if users:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
-    if (refusal := refuse_switch(draft, Step.VOLUME_RESTORE, name)) is not None:
+    if (refusal := check_no_other_operation(draft, Step.VOLUME_RESTORE, name)) is not None:
         return refusal
     _reinstate_kept_copy(draft, volume, copy, _make_persistent_undo(draft, f"the restore of kept copy {copy.id}"))
     return Done()
@@ -110,10 +110,10 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
     if copy is None or copy.undo is None or copy.volume != volume.name:
         return conflict(f"kept copy {command.copy_id} is gone, or has no earlier data of volume {short(volume.name)!r}")
     if copy.is_partial:
-        return conflict(describe_partial(copy))
-    if loading := legacy_conflicts.explain_loading(state, volume):
+        return conflict(describe_partial_copy(copy))
+    if loading := legacy_conflicts.explain_dump_load_conflict(state, volume):
         return conflict(f"{loading}: wait for its end")
-    if problem := explain_no_restart(state, volume.name, copy.node_id):
+    if problem := explain_restart_blocker(state, volume.name, copy.node_id):
         return conflict(problem)
     # If the copy does not expire, it may be old enough for the current data to be worth as much. So keep that without
     # expiry too.
@@ -121,7 +121,7 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
     return revert_to_kept_copy(draft, volume, copy, order) or Done()
 
 
-def end_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
+def end_dump_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
     state, name = draft.state, command.volume
     live, volume = find_live_copy(state, name, command.node_id), state.volumes.get(name)
     if volume is None or live is None or live.load is None or live.engine_name != command.engine_name:
@@ -147,24 +147,26 @@ def revert_to_kept_copy(draft: Draft, volume: Volume, copy: KeptCopy, order: Und
     """Switch a volume back to a kept copy, and replace its running replicas. A refusal changes nothing."""
     if not copy.found or is_lost_or_removed(draft.state, copy.node_id):
         return conflict(f"the earlier data is on node {copy.node_id}, which is away or has not reported it yet")
-    return _restart_users(draft, volume, copy.node_id, lambda: _reinstate_kept_copy(draft, volume, copy, order))
+    return _switch_and_restart_replicas(
+        draft, volume, copy.node_id, lambda: _reinstate_kept_copy(draft, volume, copy, order)
+    )
 
 
-def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, order: Undo) -> Refusal | None:
+def replace_data_and_restart(draft: Draft, name: str, node_id: str, engine_name: str, order: Undo) -> Refusal | None:
     """Switch a volume to a new copy, and replace the running replicas that use it."""
     state, volume = draft.state, draft.state.volumes[name]
     if is_lost_or_removed(state, node_id) or copy_id(engine_name) in state.discarded_copies:
         return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
-    if loading := legacy_conflicts.explain_loading(state, volume):
+    if loading := legacy_conflicts.explain_dump_load_conflict(state, volume):
         return conflict(f"{loading}: wait for its end")
-    if problem := explain_no_restart(state, name, node_id):
+    if problem := explain_restart_blocker(state, name, node_id):
         return conflict(problem)
 
     def switch() -> None:
         volume_group.prepare_data_replacement(draft, name, node_id, engine_name)
-        _restore(draft, volume, node_id, engine_name, order)
+        _switch_to_restored_copy(draft, volume, node_id, engine_name, order)
 
-    return _restart_users(draft, volume, node_id, switch)
+    return _switch_and_restart_replicas(draft, volume, node_id, switch)
 
 
 def swap(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo) -> None:
@@ -172,17 +174,21 @@ def swap(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Un
     volume_group.prepare_data_replacement(draft, volume.name, node_id, engine_name)
     if volume.node_id is None:
         volume_group.set_default_policy(draft, volume.name)
-    _restore(draft, volume, node_id, engine_name, order)
+    _switch_to_restored_copy(draft, volume, node_id, engine_name, order)
 
 
-def _restart_users(draft: Draft, volume: Volume, node_id: str, switch: Callable[[], None]) -> Refusal | None:
+def _switch_and_restart_replicas(
+    draft: Draft, volume: Volume, node_id: str, switch: Callable[[], None]
+) -> Refusal | None:
     """Call `switch` to give the volume its data on `node_id`, and replace the replicas that use the old data."""
     state, name = draft.state, short(volume.name)
-    users = [task for task in list_active_users(state, volume.name) if task.node_id is not None]
+    users = [task for task in list_tasks_using_volume(state, volume.name) if task.node_id is not None]
     if run := next((task.run for task in users if task.run), ""):
         return conflict(f"volume {name!r} is used by run {run}: wait for its end")
     if volume.node_id not in (None, node_id) and not is_lost_or_removed(state, str(volume.node_id)):
-        others = set(list_with_data(state, find_companions(state, volume.name), str(volume.node_id))) - {volume.name}
+        others = set(
+            list_volumes_with_data_on(state, find_comounted_volumes(state, volume.name), str(volume.node_id))
+        ) - {volume.name}
         if others:
             return conflict(
                 f"the earlier data is on node {node_id}, and volume {short(min(others))!r}, which is mounted with"
@@ -201,18 +207,18 @@ def _make_persistent_undo(draft: Draft, cause: str) -> Undo | None:
 
     `cause` describes the operation that replaces the data. Return None if the cluster does not support undo yet.
     """
-    return Undo(cause=cause, index=draft.index, expires=False) if can_undo(draft.state) else None
+    return Undo(cause=cause, index=draft.index, expires=False) if supports_undo(draft.state) else None
 
 
 def _reinstate_kept_copy(draft: Draft, volume: Volume, copy: KeptCopy, order: Undo | None) -> None:
     state, name = draft.state, volume.name
     volume_group.prepare_data_replacement(draft, name, copy.node_id, copy.engine_name)
-    copy_record.emit(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=short(name))
+    copy_record.emit_kept_copy_event(draft, EventType.KEPT_COPY_RESTORED, copy, restored_to=short(name))
     for other in map(state.live_copies.__getitem__, state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, copy.engine_name)):
         # If the machine has rejoined under another name, its former node may still have a record of this copy.
         if (other.volume, other.node_id) != (name, volume.node_id):
-            copy_record.disown(draft, other)
-    _switch(draft, volume, copy.node_id, copy.engine_name, line=draft.mint(), order=order)
+            copy_record.detach_live_copy(draft, other)
+    _switch_live_copy(draft, volume, copy.node_id, copy.engine_name, line=draft.generate_id(), order=order)
 
 
 def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
@@ -226,20 +232,20 @@ def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:
     missing = [copy.node_id for copy in list_live_copies(state, volume.name) if copy.status == "missing"]
     volume_group.leave_group(draft, volume.name)
     if is_lost_or_removed(state, home):
-        users = [task for task in list_active_users(state, volume.name) if task.node_id == home]
-        succeeded = list_superseded(state, users)
+        users = [task for task in list_tasks_using_volume(state, volume.name) if task.node_id == home]
+        succeeded = list_superseded_replicas(state, users)
         if (refusal := used_by(volume.name, [task for task in users if task not in succeeded])) is not None:
             return refusal
         for task in succeeded:
             forget(draft, task, recreate=False)
-        copy_record.retire(draft, volume, home, "replaced", _make_persistent_undo(draft, "a reset"))
+        copy_record.demote_live_to_kept(draft, volume, home, "replaced", _make_persistent_undo(draft, "a reset"))
         draft.put(replace(volume, node_id=None))
         missing = [node_id for node_id in missing if node_id != home]
     elif not missing:
         return conflict(f"the data of volume {volume.name!r} is not missing on node {home}, so nothing was changed")
     for node_id in missing:
-        _replace_waiting(draft, volume.name, node_id)
-        copy_record.allow_new_copy(draft, volume.name, node_id)
+        _replace_tasks_awaiting_data(draft, volume.name, node_id)
+        copy_record.authorize_empty_copy(draft, volume.name, node_id)
     draft.emit(EventType.VOLUME_RESET, [f"volume/{volume.name}"], volume=volume.name, node_id=home)
     return Done()
 
@@ -258,7 +264,7 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
         unused = state.kept_copies.get(key) or state.discarded_copies.get(key)
         if volume is None or (unused is not None and unused.node_id == node_id):
             return conflict(f"the copy on node {node_id} is no longer the data of volume {name!r}")
-        copy_record.make_live(draft, name, node_id, command.engine_name, line="")
+        copy_record.record_live_copy(draft, name, node_id, command.engine_name, line="")
         return Done()
     task = next((task for task in state.list_volume_users(name) if task.node_id == node_id and task.wanted), None)
     if task is None:
@@ -266,23 +272,23 @@ def claim(draft: Draft, command: ClaimCopy) -> AnyOutcome:
     if volume is None or volume.node_id is None:
         # A user has deleted the volume by force, and its container starts again.
         ensure_volumes(draft, state.specs[task.app, task.revision])
-        bind_first(draft, task)
+        bind_unbound_volumes(draft, task)
     elif volume.node_id == node_id:
-        copy_record.expect_legacy(draft, name, node_id)
+        copy_record.record_legacy_copy_missing(draft, name, node_id)
     else:
-        copy_record.allow_new_copy(draft, name, node_id)
+        copy_record.authorize_empty_copy(draft, name, node_id)
     return Done()
 
 
-def _restore(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo | None) -> None:
+def _switch_to_restored_copy(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo | None) -> None:
     """Switch the volume to a restored copy, starting a new data lineage."""
-    line = draft.mint()
+    line = draft.generate_id()
     if order is not None and draft.state.feature_level >= RESTORED_LINES:
         volume = replace(volume, restored_line=line)
-    _switch(draft, volume, node_id, engine_name, line=line, order=order)
+    _switch_live_copy(draft, volume, node_id, engine_name, line=line, order=order)
 
 
-def _switch(
+def _switch_live_copy(
     draft: Draft, volume: Volume, node_id: str, engine_name: str, *, line: str, order: Undo | None = None
 ) -> None:
     """Make a copy the volume's live data, and keep the replaced data with the undo record `order`.
@@ -292,16 +298,16 @@ def _switch(
     if volume.node_id is not None:
         home = find_live_copy(draft.state, volume.name, volume.node_id)
         if home is not None and home.status == "missing":
-            _replace_waiting(draft, volume.name, volume.node_id)
-        copy_record.retire(draft, volume, volume.node_id, "replaced", order)
+            _replace_tasks_awaiting_data(draft, volume.name, volume.node_id)
+        copy_record.demote_live_to_kept(draft, volume, volume.node_id, "replaced", order)
     copy_record.resolve_restore_alert(draft, volume.name)
-    copy_record.retire(draft, volume, node_id, "replaced")
+    copy_record.demote_live_to_kept(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
     if engine_name:
-        copy_record.make_live(draft, volume.name, node_id, engine_name, line=line)
+        copy_record.record_live_copy(draft, volume.name, node_id, engine_name, line=line)
 
 
-def _replace_waiting(draft: Draft, volume: str, node_id: str) -> None:
+def _replace_tasks_awaiting_data(draft: Draft, volume: str, node_id: str) -> None:
     """Replace the tasks on a node that are waiting for the volume's missing data.
 
     The replacements start immediately, on the node that now has the data.

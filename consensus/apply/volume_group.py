@@ -32,7 +32,7 @@ from consensus.commands import (
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
-from consensus.model.quantity import Memory, memory_bytes, parse_problems
+from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume import Volume
 from consensus.model.volume_group import (
     MAX_LEASE_S,
@@ -45,16 +45,16 @@ from consensus.model.volume_group import (
     mirror_id,
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.backups.undo import can_undo
+from consensus.queries.backups.undo import supports_undo
 from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
 from consensus.queries.volumes.volume_groups import (
-    find_companions,
+    find_comounted_volumes,
     find_group,
     has_lost_writer,
     is_in_pool,
-    list_with_data,
+    list_volumes_with_data_on,
     make_default_policy,
-    may_add_replica,
+    may_add_mirror,
 )
 
 
@@ -82,7 +82,7 @@ def set_policy(draft: Draft, command: SetVolumePolicy) -> AnyOutcome:
 
 
 def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
-    for field, message in parse_problems("size", memory_bytes, size):
+    for field, message in catch_parse_problems("size", memory_bytes, size):
         return invalid(f"{field}: {message}")
     if volume.type != "local" or volume.snapshot:
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
@@ -113,9 +113,9 @@ def set_default_policy(draft: Draft, volume: str, *, per_node: bool = False) -> 
 
 def add_replica(draft: Draft, command: AddReplica) -> AnyOutcome:
     state, names = draft.state, command.volumes
-    if not names or not may_add_replica(state, names):
+    if not names or not may_add_mirror(state, names):
         return conflict("the volumes have changed meanwhile")
-    if list_with_data(state, find_companions(state, names[0]), command.writer) != list(names):
+    if list_volumes_with_data_on(state, find_comounted_volumes(state, names[0]), command.writer) != list(names):
         return conflict("the volumes have moved, or are mounted with other ones")
     for name in names:
         draft.put(replace(state.volume_policies[name], copies=2, growth_problem=""))
@@ -124,7 +124,7 @@ def add_replica(draft: Draft, command: AddReplica) -> AnyOutcome:
     return arrange(draft, ArrangeGroups(command.writer, {}, (plan,)))
 
 
-def delay_replica(draft: Draft, command: DelayReplica) -> AnyOutcome:
+def record_replica_blocker(draft: Draft, command: DelayReplica) -> AnyOutcome:
     policy = draft.state.volume_policies.get(command.volume)
     if policy is None or not policy.awaits_replica:
         return conflict("the volume has changed meanwhile")
@@ -132,7 +132,7 @@ def delay_replica(draft: Draft, command: DelayReplica) -> AnyOutcome:
     return Done()
 
 
-def report_pool(draft: Draft, command: ReportPool) -> AnyOutcome:
+def record_storage_pool_report(draft: Draft, command: ReportPool) -> AnyOutcome:
     if not is_member(draft.state, command.report.node_id):
         return not_found("node", command.report.node_id)
     draft.put(command.report)
@@ -149,7 +149,7 @@ def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
         if isinstance(group, Refusal):
             return group
         before.append(group)
-    if refusal := _check_arrangement(draft, command, before):
+    if refusal := _check_regrouping_plan(draft, command, before):
         return refusal
     keys = {name: key for group in before for name, key in group.keys.items()}
     alike = {tuple(group.volumes): group for group in before}
@@ -168,7 +168,7 @@ def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
     return Done()
 
 
-def _check_arrangement(draft: Draft, command: ArrangeGroups, before: Sequence[VolumeGroup]) -> Refusal | None:
+def _check_regrouping_plan(draft: Draft, command: ArrangeGroups, before: Sequence[VolumeGroup]) -> Refusal | None:
     """Return a refusal if the leader's regrouping plan has become stale.
 
     No mirror may be removed while it could hold the only copy of the data.
@@ -179,7 +179,7 @@ def _check_arrangement(draft: Draft, command: ArrangeGroups, before: Sequence[Vo
     if len(set(names)) != len(names) or any(name not in state.volumes for name in names):
         return conflict("a volume was deleted meanwhile")
     for plan in command.plans:
-        if not plan.volumes or list_with_data(state, plan.volumes, command.writer) != list(plan.volumes):
+        if not plan.volumes or list_volumes_with_data_on(state, plan.volumes, command.writer) != list(plan.volumes):
             return conflict(f"a volume has left node {command.writer!r} meanwhile")
         if command.writer in plan.mirrors or not all(is_member(state, node_id) for node_id in plan.mirrors):
             return conflict("a node for a copy has left the cluster meanwhile")
@@ -203,9 +203,9 @@ def make_group(
     promoted = [group for group in before if group.promotion and not group.keys.keys().isdisjoint(volumes)]
     last = max(promoted, key=lambda group: group.promotion.at_s if group.promotion else 0.0, default=None)
     return VolumeGroup(
-        id=draft.mint(),
+        id=draft.generate_id(),
         namespace=draft.state.volumes[volumes[0]].namespace,
-        keys={name: keys.get(name) or draft.mint() + draft.mint() for name in volumes},
+        keys={name: keys.get(name) or draft.generate_id() + draft.generate_id() for name in volumes},
         writer=writer,
         epoch=draft.index,
         long_lease_s=max((group.long_lease_s for group in before), default=0.0),
@@ -279,7 +279,7 @@ def prepare_data_replacement(draft: Draft, volume: str, node_id: str, engine_nam
     """
     state = draft.state
     group = find_group(state, volume)
-    is_in_place = group is not None and group.writer == node_id and is_pooled(engine_name) and can_undo(state)
+    is_in_place = group is not None and group.writer == node_id and is_pooled(engine_name) and supports_undo(state)
     if group is None or not is_in_place or group.handover or group.failover or has_lost_writer(state, group):
         leave_group(draft, volume)
     else:
@@ -298,7 +298,7 @@ def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
     return Done()
 
 
-def set_in_sync(draft: Draft, command: SetInSync) -> AnyOutcome:
+def set_in_sync_mirrors(draft: Draft, command: SetInSync) -> AnyOutcome:
     group = require_group(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
@@ -311,7 +311,7 @@ def set_in_sync(draft: Draft, command: SetInSync) -> AnyOutcome:
     return Done()
 
 
-def bound_lags(draft: Draft, command: BoundLags) -> AnyOutcome:
+def record_lag_bounds(draft: Draft, command: BoundLags) -> AnyOutcome:
     group = require_group(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
@@ -327,7 +327,7 @@ def record_capacity_problem(draft: Draft, command: NoteRoom) -> AnyOutcome:
     return Done()
 
 
-def forget_mirrors(draft: Draft, command: ForgetMirrors) -> AnyOutcome:
+def confirm_mirror_deletions(draft: Draft, command: ForgetMirrors) -> AnyOutcome:
     for key in command.keys:
         if mirror_id(key, command.node_id) in draft.state.mirror_discards:
             draft.delete(DiscardedMirror, mirror_id(key, command.node_id))

@@ -35,20 +35,20 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not
 from consensus.queries.stacks.operations import describe_wait, find_move_conflict
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, is_member, list_live_copies
 from consensus.queries.volumes.databases import list_confirmed_databases
-from consensus.queries.volumes.durable_responses import explain_missing_writes, list_confirming
+from consensus.queries.volumes.durable_responses import explain_missing_writes, list_in_sync_mirrors
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
     describe_initializing,
     explain_per_node_data,
-    find_companions,
+    find_comounted_volumes,
     find_group,
-    find_initializing_user,
-    find_promotable,
+    find_initializing_replica,
+    find_promotable_group,
     has_lost_writer,
     is_in_pool,
     list_group_tasks,
-    list_placed_users,
-    list_with_data,
+    list_placed_group_tasks,
+    list_volumes_with_data_on,
     list_writer_addresses,
 )
 
@@ -91,9 +91,9 @@ def _find_or_make_group(draft: Draft, name: str) -> VolumeGroup | Refusal:
     volume = state.volumes.get(name)
     if volume is None:
         return not_found("volume", name)
-    if volume.type != "local" or volume.node_id is None or not list_with_data(state, [name], volume.node_id):
+    if volume.type != "local" or volume.node_id is None or not list_volumes_with_data_on(state, [name], volume.node_id):
         return conflict(f"volume {short(name)!r} is not local, or has no data yet")
-    names = list_with_data(state, find_companions(state, name), volume.node_id)
+    names = list_volumes_with_data_on(state, find_comounted_volumes(state, name), volume.node_id)
     group = find_group(state, name)
     if group is not None and (group.handover is not None or group.keys.keys() >= set(names)):
         return group
@@ -112,7 +112,7 @@ def cancel_handover(draft: Draft, command: CancelHandover) -> AnyOutcome:
     return Done()
 
 
-def delay_handover(draft: Draft, command: DelayHandover) -> AnyOutcome:
+def record_handover_blocker(draft: Draft, command: DelayHandover) -> AnyOutcome:
     group = require_group(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
@@ -151,13 +151,13 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     if isinstance(found, Refusal):
         return found
     group, handover = found
-    users = list_placed_users(draft.state, group)
+    users = list_placed_group_tasks(draft.state, group)
     if run := next((each.run for each in users if each.run), ""):
         return conflict(f"run {run} uses the volumes, so the move waits for its end")
-    if (initializing := find_initializing_user(draft.state, group)) is not None:
+    if (initializing := find_initializing_replica(draft.state, group)) is not None:
         return conflict(f"{describe_initializing(initializing)}, so the move waits for it")
     for name in group.volumes:
-        if loading := legacy_conflicts.explain_loading(draft.state, draft.state.volumes[name]):
+        if loading := legacy_conflicts.explain_dump_load_conflict(draft.state, draft.state.volumes[name]):
             return conflict(f"{loading}, so the move waits for its end")
     if (claim := find_move_conflict(draft.state, group)) is not None:
         return conflict(f"the move is {describe_wait(claim)}")
@@ -172,10 +172,10 @@ def finish_handover(draft: Draft, command: FinishHandover) -> AnyOutcome:
     if isinstance(found, Refusal):
         return found
     group, handover = found
-    if not group.is_stopping or list_placed_users(draft.state, group):
+    if not group.is_stopping or list_placed_group_tasks(draft.state, group):
         return conflict("containers still use the volumes")
     names = [name for name in group.volumes if handover.reason != "pool" or not is_in_pool(draft.state, name)]
-    if refusal := _check_copies(draft, names, command.engine_names):
+    if refusal := _check_new_writer_copies(draft, names, command.engine_names):
         return refusal
     for name in names:
         source = find_live_copy(draft.state, name, group.writer)
@@ -183,7 +183,7 @@ def finish_handover(draft: Draft, command: FinishHandover) -> AnyOutcome:
         copy_record.discard(draft, draft.state.volumes[name], source, moved=True)
         _bind(draft, name, handover.to, command.engine_names[name], source.line, source.load)
     _change_writer(draft, replace(group, handover=None), handover.to)
-    _emit(draft, EventType.VOLUME_MOVED, group, handover.to, reason=handover.reason)
+    _emit_writer_change(draft, EventType.VOLUME_MOVED, group, handover.to, reason=handover.reason)
     return Done()
 
 
@@ -196,20 +196,20 @@ def begin_failover(draft: Draft, command: BeginFailover) -> AnyOutcome:
         return group
     if not has_lost_writer(draft.state, group):
         return conflict(f"node {group.writer!r} is back")
-    draft.put_volume_group(_with_failover(draft, group))
+    draft.put_volume_group(_with_failover_started(draft, group))
     return Done()
 
 
-def _with_failover(draft: Draft, group: VolumeGroup) -> VolumeGroup:
+def _with_failover_started(draft: Draft, group: VolumeGroup) -> VolumeGroup:
     group = _abort_handover(draft, group, f"node {group.writer} was lost")
     return replace(group, failover=group.failover or Failover(id=draft.index, since_s=draft.time_s))
 
 
-def promote(draft: Draft, command: PromoteCopy) -> AnyOutcome:
-    group = find_promotable(draft.state, command.volume, command.node_id)
+def request_manual_failover(draft: Draft, command: PromoteCopy) -> AnyOutcome:
+    group = find_promotable_group(draft.state, command.volume, command.node_id)
     if isinstance(group, Refusal):
         return group
-    group = _with_failover(draft, group)
+    group = _with_failover_started(draft, group)
     assert group.failover is not None
     failover = replace(group.failover, ordered=True, to=command.node_id, problem="")
     draft.put_volume_group(replace(group, failover=failover))
@@ -233,7 +233,7 @@ def cancel_failover(draft: Draft, command: CancelFailover) -> AnyOutcome:
     return Done()
 
 
-def delay_failover(draft: Draft, command: DelayFailover) -> AnyOutcome:
+def record_failover_blocker(draft: Draft, command: DelayFailover) -> AnyOutcome:
     found = _require_failover(draft, command.group, command.failover)
     if isinstance(found, Refusal):
         return found
@@ -263,7 +263,7 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         return conflict(spread)
     if not failover.ordered and (unconfirmed := explain_missing_writes(draft.state, group, to)):
         return conflict(unconfirmed)
-    if refusal := _check_copies(draft, group.volumes, command.engine_names):
+    if refusal := _check_new_writer_copies(draft, group.volumes, command.engine_names):
         return refusal
     if draft.state.feature_level >= OBSERVED_DATABASES:
         # In an automatic failover, the mirror would have refused to take over unless it still had these databases' WAL.
@@ -271,10 +271,10 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         whole = (name for name in confirmed if not failover.ordered or name in command.whole_databases)
         group = replace(group, lossless_databases=tuple(whole))
     # A writer without a fence may have continued alone while it was cut off.
-    group = replace(group, kept_responses=group.fence == "armed" and to in list_confirming(draft.state, group))
+    group = replace(group, kept_responses=group.fence == "armed" and to in list_in_sync_mirrors(draft.state, group))
     if draft.state.feature_level >= WRITERS_STAY_UP:
         group = replace(group, former_addresses=list_writer_addresses(draft.state, group))
-    for each in list_placed_users(draft.state, group):
+    for each in list_placed_group_tasks(draft.state, group):
         if each.node_id == to:
             # This task of a global app uses the new writer's own data, which is about to become a kept copy.
             task.retire(draft, each)
@@ -282,9 +282,13 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         source = find_live_copy(draft.state, name, group.writer)
         # A manual failover starts a new lineage: the accepted copy may be older than the backups, which then must not
         # be pruned.
-        line = draft.mint() if source is None or failover.ordered else source.line
-        base = _make_base(draft, group, name, command.snapshots[name], line) if name in command.snapshots else None
-        copy_record.retire(draft, draft.state.volumes[name], group.writer, "failed_over", base=base)
+        line = draft.generate_id() if source is None or failover.ordered else source.line
+        base = (
+            _make_failover_base(draft, group, name, command.snapshots[name], line)
+            if name in command.snapshots
+            else None
+        )
+        copy_record.demote_live_to_kept(draft, draft.state.volumes[name], group.writer, "failed_over", base=base)
         _bind(draft, name, to, command.engine_names[name], line, None if source is None else source.load)
     _change_writer(draft, replace(group, failover=None, promotion=promotion), to)
     losses: dict[str, Any] = {
@@ -294,11 +298,13 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
     }
     if group.lossless_databases:
         losses["lossless_databases"] = [short(name) for name in group.lossless_databases]
-    _emit(draft, EventType.VOLUME_FAILED_OVER, group, to, data_at=format_utc(promotion.data_at_s), **losses)
+    _emit_writer_change(
+        draft, EventType.VOLUME_FAILED_OVER, group, to, data_at=format_utc(promotion.data_at_s), **losses
+    )
     return Done()
 
 
-def _make_base(draft: Draft, group: VolumeGroup, volume: str, snapshot: str, line: str) -> FailoverBase:
+def _make_failover_base(draft: Draft, group: VolumeGroup, volume: str, snapshot: str, line: str) -> FailoverBase:
     lossless = (draft.state.databases[name].data for name in group.lossless_databases)
     directories = tuple(data.directory for data in lossless if data is not None and data.volume == volume)
     kept = group.kept_responses and draft.state.feature_level >= SAFE_RESTARTS
@@ -310,7 +316,7 @@ def _make_base(draft: Draft, group: VolumeGroup, volume: str, snapshot: str, lin
 # -- both
 
 
-def _check_copies(draft: Draft, volumes: list[str], engine_names: Mapping[str, str]) -> Refusal | None:
+def _check_new_writer_copies(draft: Draft, volumes: list[str], engine_names: Mapping[str, str]) -> Refusal | None:
     if not all(is_pooled(engine_names.get(name, "")) for name in volumes):
         return conflict("the new writer lacks a copy of a volume")
     if any(copy_id(engine_names[name]) in draft.state.discarded_copies for name in volumes):
@@ -324,9 +330,9 @@ def _bind(draft: Draft, name: str, node_id: str, engine_name: str, line: str, lo
     `load` is a partly loaded database dump that the copy contains. The node then ends that restore.
     """
     volume = draft.state.volumes[name]
-    copy_record.retire(draft, volume, node_id, "replaced")
+    copy_record.demote_live_to_kept(draft, volume, node_id, "replaced")
     draft.put(replace(volume, node_id=node_id))
-    copy_record.make_live(draft, name, node_id, engine_name, line=line, load=load)
+    copy_record.record_live_copy(draft, name, node_id, engine_name, line=line, load=load)
 
 
 def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
@@ -350,16 +356,16 @@ def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
     for each in list_group_tasks(draft.state, group):
         if each.node_id == former and not each.is_ended_attempt and each.id in draft.state.tasks:
             task.release(draft, each)
-    for name in sorted(find_companions(draft.state, group.volumes[0])):
+    for name in sorted(find_comounted_volumes(draft.state, group.volumes[0])):
         # No container has started on such a volume, so it is empty. It would tie the apps to the old writer.
         volume, copy = draft.state.volumes[name], find_live_copy(draft.state, name, former)
         if volume.node_id == former and copy is not None and copy.status == "new":
-            copy_record.retire(draft, volume, former, "replaced")
+            copy_record.demote_live_to_kept(draft, volume, former, "replaced")
             draft.put(replace(volume, node_id=to))
-            copy_record.allow_new_copy(draft, name, to)
+            copy_record.authorize_empty_copy(draft, name, to)
 
 
-def _emit(draft: Draft, event_type: EventType, group: VolumeGroup, to: str, **data: Any) -> None:
+def _emit_writer_change(draft: Draft, event_type: EventType, group: VolumeGroup, to: str, **data: Any) -> None:
     for name in group.volumes:
         resources = [f"volume/{name}", f"node/{to}"]
         draft.emit(event_type, resources, volume=short(name), node_id=to, former_node_id=group.writer, **data)

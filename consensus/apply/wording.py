@@ -88,7 +88,7 @@ would alter those quotations while the cluster still has older nodes, which do n
 """
 
 
-def standardize(message: str, feature_level: int) -> str:
+def apply_standard_wording(message: str, feature_level: int) -> str:
     """Return `message` with the phrases of `STANDARD` replaced, if the cluster's feature level allows it."""
     if feature_level >= STANDARD_TERMS:
         for released, standard in STANDARD.items():
@@ -96,9 +96,9 @@ def standardize(message: str, feature_level: int) -> str:
     return message
 
 
-def reworded(refusal: Refusal, feature_level: int) -> Refusal:
+def reword_for_feature_level(refusal: Refusal, feature_level: int) -> Refusal:
     """Return `refusal` in the wording of the cluster's feature level."""
-    message = standardize(refusal.message, feature_level)
+    message = apply_standard_wording(refusal.message, feature_level)
     if feature_level < REWORDED_SINCE:
         for today, released in RELEASED.items():
             message = message.replace(today, released)

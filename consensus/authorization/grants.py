@@ -64,42 +64,46 @@ class Grant(Struct, frozen=True):
         return reach
 
 
-def _allowed(state: State, permission: Permission) -> ResolvedPermission:
+def _resolve_permission(state: State, permission: Permission) -> ResolvedPermission:
     scope = resolve_scope(state, permission.scope)
     return ResolvedPermission(
         permission.verb, permission.resource, NamespaceScope(scope and add_previews(state, scope))
     )
 
 
-def of_roles(state: State, names: Iterable[str]) -> Grant:
+def compute_roles_grant(state: State, names: Iterable[str]) -> Grant:
     """Return the combined grant of the named roles. Deleted roles allow nothing."""
     access, permissions, roles = Access.SELF, [], tuple(names)
     for name in roles:
         if name in ROLE_ACCESS:
             access = max(access, ROLE_ACCESS[Role(name)])
         elif name in state.roles:
-            permissions += [_allowed(state, permission) for permission in state.roles[name].permissions]
+            permissions += [_resolve_permission(state, permission) for permission in state.roles[name].permissions]
     return Grant(roles, access, tuple(permissions))
 
 
-def of_user(state: State, user: User) -> Grant:
+def compute_user_grant(state: State, user: User) -> Grant:
     """Return a user's grant, from their own role, their groups' roles and their tenant memberships."""
     groups = [group for group in state.groups.values() if user.id in group.members]
-    grant = of_roles(state, dict.fromkeys([user.role, *(role for group in groups for role in group.roles)]))
-    return replace(grant, tenants=_within(state, find_tenant_roles(state, user.id))) if state.tenants else grant
+    grant = compute_roles_grant(state, dict.fromkeys([user.role, *(role for group in groups for role in group.roles)]))
+    return (
+        replace(grant, tenants=_resolve_tenant_access(state, find_tenant_roles(state, user.id)))
+        if state.tenants
+        else grant
+    )
 
 
-def of_key(state: State, key: ApiKey) -> Grant:
+def compute_api_key_grant(state: State, key: ApiKey) -> Grant:
     """Return an API key's own grant. The grants of its user and its parent key limit it further."""
-    return replace(of_roles(state, [key.role]), tenants=_within(state, key.tenants))
+    return replace(compute_roles_grant(state, [key.role]), tenants=_resolve_tenant_access(state, key.tenants))
 
 
-def of_permissions(state: State, permissions: Iterable[Permission]) -> Grant:
+def make_custom_role_grant(state: State, permissions: Iterable[Permission]) -> Grant:
     """Return the grant of a custom role with these permissions."""
-    return Grant((), Access.SELF, tuple(_allowed(state, permission) for permission in permissions))
+    return Grant((), Access.SELF, tuple(_resolve_permission(state, permission) for permission in permissions))
 
 
-def of_namespaces(role: str, namespaces: Iterable[str]) -> Grant:
+def make_namespace_grant(role: str, namespaces: Iterable[str]) -> Grant:
     """Return the grant of a built-in role that is limited to some namespaces, as for a tenant's member."""
     return Grant((), Access.SELF, (), (ScopedAccess(ROLE_ACCESS[Role(role)], NamespaceScope(frozenset(namespaces))),))
 
@@ -112,7 +116,7 @@ def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
     }
 
 
-def _within(state: State, roles: Mapping[str, str]) -> tuple[ScopedAccess, ...]:
+def _resolve_tenant_access(state: State, roles: Mapping[str, str]) -> tuple[ScopedAccess, ...]:
     return tuple(
         ScopedAccess(
             ROLE_ACCESS[Role(role)], NamespaceScope(add_previews(state, frozenset(state.tenants[tenant_id].namespaces)))

@@ -73,7 +73,7 @@ def _raise_if_misleading_space(text: str, error: yaml.MarkedYAMLError) -> None:
             raise MisleadingSpace(f"line {number}: expected a plain space, got a tab")
 
 
-class _Size:
+class _ExpandedSize:
     """The size of a YAML node with all aliases expanded. `height` is its nesting depth."""
 
     def __init__(self, characters: int = 0, *, anchor: str | None = None, is_mapping: bool = False) -> None:
@@ -84,7 +84,7 @@ class _Size:
         self.is_mapping = is_mapping
         self.expects_key = is_mapping
 
-    def add(self, child: _Size) -> None:
+    def add(self, child: _ExpandedSize) -> None:
         if self.expects_key and child.characters > MAX_KEY_CHARACTERS:
             raise TooLarge(f"a key has more than the limit of {MAX_KEY_CHARACTERS} characters")
         self.items += not self.expects_key
@@ -108,9 +108,9 @@ def _parse(text: str | bytes, loader_class: Any) -> Iterator[Any]:
         raise
 
 
-def _measure(text: str | bytes, loader_class: Any, allowance: Allowance) -> None:
-    anchors: dict[str, _Size | None] = {}
-    parents: list[_Size] = []
+def _check_document_limits(text: str | bytes, loader_class: Any, allowance: Allowance) -> None:
+    anchors: dict[str, _ExpandedSize | None] = {}
+    parents: list[_ExpandedSize] = []
     event: Any
     for event in _parse(text, loader_class):
         try:
@@ -119,25 +119,27 @@ def _measure(text: str | bytes, loader_class: Any, allowance: Allowance) -> None
             raise TooLarge(f"line {event.start_mark.line + 1}: {error}") from None
 
 
-def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], allowance: Allowance) -> None:
+def _count(
+    event: Any, parents: list[_ExpandedSize], anchors: dict[str, _ExpandedSize | None], allowance: Allowance
+) -> None:
     """Count one parser event against the limits.
 
     `parents` are the collections that are still open. Their anchors map to None in `anchors`.
     """
     is_key = bool(parents) and parents[-1].expects_key
-    size: _Size | None
+    size: _ExpandedSize | None
     if isinstance(event, yaml.ScalarEvent):
-        size = _Size(len(event.value), anchor=event.anchor)
+        size = _ExpandedSize(len(event.value), anchor=event.anchor)
         allowance.spend(size=size.characters, values=not is_key)
     elif isinstance(event, yaml.AliasEvent):
         # The composer reports an unknown alias.
-        size = anchors.get(event.anchor or "", _Size())
+        size = anchors.get(event.anchor or "", _ExpandedSize())
         if size is None:
             raise TooLarge(f"nested too deeply: the alias {event.anchor!r} contains itself")
         allowance.spend(size=size.characters, values=size.values - is_key)
         check_depth(len(parents) + size.height)
     elif isinstance(event, yaml.CollectionStartEvent):
-        parents.append(_Size(anchor=event.anchor, is_mapping=isinstance(event, yaml.MappingStartEvent)))
+        parents.append(_ExpandedSize(anchor=event.anchor, is_mapping=isinstance(event, yaml.MappingStartEvent)))
         if event.anchor is not None:
             anchors[event.anchor] = None
         allowance.spend(values=1)
@@ -157,7 +159,7 @@ def _count(event: Any, parents: list[_Size], anchors: dict[str, _Size | None], a
 @contextmanager
 def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Iterator[Any]:
     """Check `text` against the limits, and yield a loader of `loader_class` for it."""
-    _measure(text, loader_class, allowance or get_allowance())
+    _check_document_limits(text, loader_class, allowance or get_allowance())
     loader = loader_class(text)
     try:
         yield loader

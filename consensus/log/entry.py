@@ -59,7 +59,7 @@ _PART_DATA_BYTES = MAX_ENTRY_BYTES - 1024
 _ENTRY, _PART = b"\x01", b"\x02"
 
 
-class _Level(Struct, frozen=True):
+class _EntryFeatureLevel(Struct, frozen=True):
     """An entry's feature level alone, which can be decoded from entries of any version."""
 
     level: int = 1
@@ -67,13 +67,13 @@ class _Level(Struct, frozen=True):
 
 _encoder = msgspec.msgpack.Encoder()
 _entry_decoder = msgspec.msgpack.Decoder(Entry)
-_level_decoder = msgspec.msgpack.Decoder(_Level)
+_level_decoder = msgspec.msgpack.Decoder(_EntryFeatureLevel)
 _part_decoder = msgspec.msgpack.Decoder(Part)
 
 
 def encode(entry: Entry) -> list[bytes]:
     """Encode `entry` as one or more log entries, which must be proposed in this order."""
-    return _split(entry, _encoder.encode(entry))
+    return _split_into_log_entries(entry, _encoder.encode(entry))
 
 
 def encode_checked(entry: Entry) -> list[bytes]:
@@ -92,10 +92,10 @@ def encode_checked(entry: Entry) -> list[bytes]:
         what, _, path = str(error).partition(" - at `")
         field = path.rstrip("`").removeprefix("$.command.") or "a value"
         raise ValueError(f"{field}: {what[:1].lower()}{what[1:]}") from None
-    return _split(entry, data)
+    return _split_into_log_entries(entry, data)
 
 
-def _split(entry: Entry, data: bytes) -> list[bytes]:
+def _split_into_log_entries(entry: Entry, data: bytes) -> list[bytes]:
     if len(data) < MAX_ENTRY_BYTES:
         return [_ENTRY + data]
     pieces = [data[i : i + _PART_DATA_BYTES] for i in range(0, len(data), _PART_DATA_BYTES)]
@@ -124,12 +124,12 @@ def decode_entry(data: bytes | memoryview) -> Entry:
         entry = _entry_decoder.decode(data)
     except msgspec.DecodeError:
         # If the entry needs a higher feature level, report that instead, because it explains the error.
-        _require_level(_level_decoder.decode(data).level)
+        _require_supported_level(_level_decoder.decode(data).level)
         raise
-    _require_level(entry.level)
+    _require_supported_level(entry.level)
     return entry
 
 
-def _require_level(level: int) -> None:
+def _require_supported_level(level: int) -> None:
     if level > features.LEVEL:
-        raise NewerEntry(features.describe_unknown_level(level, "the entry")) from None
+        raise NewerEntry(features.describe_unsupported_level(level, "the entry")) from None

@@ -226,7 +226,7 @@ from consensus.commands.volume_group import (
     SetVolumePolicy,
     StopForHandover,
 )
-from consensus.log.struct_fields import list_fields, may_contain
+from consensus.log.struct_fields import contains_matching_struct, list_fields
 from consensus.model.adoption import Adoption
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, Silence
@@ -1070,7 +1070,7 @@ FORMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]
 """For text fields with a newer syntax: a predicate that detects it, and its level."""
 
 
-def compute_level(command: Struct, origin: Origin | None = None) -> int:
+def compute_required_level(command: Struct, origin: Origin | None = None) -> int:
     """Return the level that a cluster needs to apply `command`.
 
     Bootstrapping a cluster needs only level 1, because it sets the level.
@@ -1080,7 +1080,7 @@ def compute_level(command: Struct, origin: Origin | None = None) -> int:
     return max(_compute_value_level(command), _compute_value_level(origin))
 
 
-def get_first_level(kind: type[Struct]) -> int:
+def get_introducing_level(kind: type[Struct]) -> int:
     """Return the level in which a command, or a struct inside a command, was added."""
     if issubclass(kind, CreateRow | UpdateRow | DeleteRow):
         return find_command_table(kind).level
@@ -1131,13 +1131,13 @@ def _describe_struct(kind: type[Struct]) -> tuple[int, list[tuple[str, Any, bool
     def is_relevant(inner: type[Struct]) -> bool:
         return inner in kinds or any(field.is_reference for field in list_fields(inner))
 
-    return get_first_level(kind), [
+    return get_introducing_level(kind), [
         (field.name, field.default, field.is_reference)
         for field in list_fields(kind)
-        if (kind, field.name) in newer or field.is_reference or may_contain(field.structs, is_relevant)
+        if (kind, field.name) in newer or field.is_reference or contains_matching_struct(field.structs, is_relevant)
     ]
 
 
-def describe_unknown_level(level: int, what: str) -> str:
+def describe_unsupported_level(level: int, what: str) -> str:
     """Return the error message saying that `what` needs a higher level than this version supports."""
     return f"{what} needs feature level {level}, and this version knows {LEVEL}: upgrade this node"

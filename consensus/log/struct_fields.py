@@ -59,7 +59,7 @@ def find_structs(annotation: Any) -> Iterator[type[Struct]]:
         yield from find_structs(part)
 
 
-def may_contain(structs: Iterable[type[Struct]], is_wanted: Callable[[type[Struct]], bool]) -> bool:
+def contains_matching_struct(structs: Iterable[type[Struct]], is_wanted: Callable[[type[Struct]], bool]) -> bool:
     """Return whether `is_wanted` holds for any of `structs` or any struct nested in them.
 
     Stops at the first match, because a batch can contain every command type, and examining them all is slow.

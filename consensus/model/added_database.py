@@ -14,20 +14,20 @@ SET_PASSWORD = "hivemind-set-password"
 """The name (``$0``) of the shell script that sets a starting server's password from its secret."""
 
 
-def name_volume(database: str) -> str:
+def name_data_volume(database: str) -> str:
     return f"{database}-data"
 
 
-def name_password(database: str) -> str:
+def name_password_secret(database: str) -> str:
     return f"{database}.password"
 
 
-def find_added_volume(spec: AppSpec) -> str | None:
+def find_added_database_volume(spec: AppSpec) -> str | None:
     """Return the name of the data volume if `spec` is an add-on database's, and otherwise None."""
     name = short(spec.name)
-    if all(short(mount.name) != name_password(name) for mount in spec.secrets):
+    if all(short(mount.name) != name_password_secret(name) for mount in spec.secrets):
         return None
-    return next((mount.name for mount in spec.volumes if short(mount.name) == name_volume(name)), None)
+    return next((mount.name for mount in spec.volumes if short(mount.name) == name_data_volume(name)), None)
 
 
 def applies_password(spec: AppSpec) -> bool:
@@ -37,4 +37,4 @@ def applies_password(spec: AppSpec) -> bool:
     """
     check = None if spec.startup_check is None else spec.startup_check.command
     words = {*(spec.entrypoint or ()), *(spec.args or ()), *(check if isinstance(check, list) else ())}
-    return find_added_volume(spec) is not None and not words.isdisjoint((SET_PASSWORD, "--requirepass"))
+    return find_added_database_volume(spec) is not None and not words.isdisjoint((SET_PASSWORD, "--requirepass"))

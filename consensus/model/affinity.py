@@ -22,7 +22,7 @@ _TERMS = re.compile(r",(?![^(]*\))")
 _WORD = re.compile(r"[^\s,]+")
 
 
-class Term(Struct, frozen=True):
+class AffinityTerm(Struct, frozen=True):
     """One term of an affinity. It matches if the label `key` has one of `values` or, if `negated`, none of them."""
 
     key: str
@@ -33,7 +33,7 @@ class Term(Struct, frozen=True):
         return (labels.get(self.key) in self.values) is not self.negated
 
 
-def parse_affinity(text: str) -> tuple[Term, ...]:
+def parse_affinity(text: str) -> tuple[AffinityTerm, ...]:
     """Parse an affinity expression into its terms.
 
     Raises:
@@ -42,23 +42,23 @@ def parse_affinity(text: str) -> tuple[Term, ...]:
     return tuple(_parse_term(part) for part in _TERMS.split(text) if part.strip())
 
 
-def _parse_term(text: str) -> Term:
+def _parse_term(text: str) -> AffinityTerm:
     match = _COMPARISON.fullmatch(text)
     if match is not None:
-        return Term(match[1], frozenset((match[3],)), match[2] == "!=")
+        return AffinityTerm(match[1], frozenset((match[3],)), match[2] == "!=")
     match = _CHOICE.fullmatch(text)
     values = frozenset() if match is None else frozenset(v.strip() for v in match[3].split(",") if v.strip())
     if match is None or not values:
         raise ValueError(f"expected key=value, key!=value, key in (a,b) or key notin (a,b), got {text.strip()!r}")
-    return Term(match[1], values, match[2] == "notin")
+    return AffinityTerm(match[1], values, match[2] == "notin")
 
 
-def affinity_labels(node: Node) -> dict[str, str]:
+def make_affinity_labels(node: Node) -> dict[str, str]:
     """Return the node's labels that terms are matched against, including the built-in ones."""
     return {**node.all_labels, "node.id": node.id, "node.arch": node.facts.architecture}
 
 
-def with_values(text: str, change: Mapping[str, Callable[[str], str]]) -> str:
+def map_affinity_values(text: str, change: Mapping[str, Callable[[str], str]]) -> str:
     """Return `text` with each function in `change` applied to the values of its key. All other text is preserved."""
 
     def changed(part: str) -> str:

@@ -90,7 +90,7 @@ class AlertKind(enum.StrEnum):
     PROJECT_RETURNED = "project-returned"
     DATA_OUTSIDE_VOLUME = "data-outside-volume"
 
-    def id_of(self, subject: str = "") -> str:
+    def get_lifecycle_id(self, subject: str = "") -> str:
         """Return the id of this kind's alert about `subject`. It contains no slash, so that it fits in a URL path."""
         return f"{self}.{flatten_reference(subject)}" if subject else self.value
 

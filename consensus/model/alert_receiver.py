@@ -13,7 +13,7 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
 from consensus.model.quantity import Duration, duration_problems, duration_s
-from consensus.model.urls import server_problems, url_problems
+from consensus.model.urls import find_host_port_problems, url_problems
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
 _KINDS = ("webhook", "slack", "email", "alertmanager", "discord", "telegram", "ntfy", "heartbeat")
@@ -83,14 +83,14 @@ class EmailTarget(
 
     @property
     def host(self) -> str:
-        return self._place[0].strip("[]")
+        return self._host_and_port[0].strip("[]")
 
     @property
     def port(self) -> int:
-        return int(self._place[1] or (465 if self.tls == "tls" else 587))
+        return int(self._host_and_port[1] or (465 if self.tls == "tls" else 587))
 
     @property
-    def _place(self) -> tuple[str, str]:
+    def _host_and_port(self) -> tuple[str, str]:
         match = _MAIL_SERVER.fullmatch(self.server)
         return (self.server, "") if match is None else (match[1], (match[2] or "")[1:])
 
@@ -103,7 +103,7 @@ class EmailTarget(
         if not _MAIL_SERVER.fullmatch(self.server) or not 0 < self.port < 65536:
             yield "server", f"expected HOST or HOST:PORT, got {self.server!r}"
         else:
-            yield from server_problems("server", self.server)
+            yield from find_host_port_problems("server", self.server)
         if self.secret and self.tls == "off":
             yield "tls", "expected starttls or tls, because the login would be sent in clear text"
         if self.oauth2 is not None:
@@ -275,7 +275,7 @@ class SentAlert(Struct, frozen=True, kw_only=True, omit_defaults=True):
     alert: Alert
 
 
-def sent_id(receiver: str, alert_id: str) -> str:
+def make_sent_alert_id(receiver: str, alert_id: str) -> str:
     return f"{receiver}/{alert_id}"
 
 

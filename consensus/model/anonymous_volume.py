@@ -98,7 +98,7 @@ def slot_key(task: Task) -> str:
     return f"@{task.bound_to}" if task.bound_to else str(task.slot)
 
 
-def containers_of(spec: AppSpec) -> dict[str, AppSpec | SideContainer]:
+def map_containers_by_name(spec: AppSpec) -> dict[str, AppSpec | SideContainer]:
     """Return a replica's containers, keyed by the names that `AnonymousMount` uses."""
     return {"": spec, **{side.name: side for side in spec.side_containers}}
 
@@ -111,17 +111,21 @@ def keeps_image_volumes(spec: AppSpec) -> bool:
     return spec.image_volumes == "keep" and RELEASE_LABEL not in spec.labels
 
 
-def anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = ()) -> list[str]:
+def list_anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = ()) -> list[str]:
     """Return the sorted paths at which the container `name` gets anonymous volumes.
 
     `image_paths` are the `VOLUME` paths of its image.
     """
-    container = containers_of(upgraded(spec)).get(name)
-    return [] if container is None else container_paths(spec, container, image_paths)
+    container = map_containers_by_name(upgrade_legacy_volumes(spec)).get(name)
+    return [] if container is None else list_container_anonymous_paths(spec, container, image_paths)
 
 
-def container_paths(spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()) -> list[str]:
-    """Like `anonymous_paths`, for a container of ``upgraded(spec)``. Use this when looping over all containers."""
+def list_container_anonymous_paths(
+    spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()
+) -> list[str]:
+    """Like `list_anonymous_paths`, for a container of ``upgrade_legacy_volumes(spec)``. Use this when looping over all
+    containers.
+    """
     paths = set(map(normalize_path, container.anonymous_volumes))
     if keeps_image_volumes(spec):
         taken = {normalize_path(path) for _, path in mount_paths(container)}
@@ -131,7 +135,7 @@ def container_paths(spec: AppSpec, container: AppSpec | SideContainer, image_pat
     return sorted(paths)
 
 
-def with_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> AppSpec:
+def add_anonymous_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> AppSpec:
     """Return `spec` with `mounts` added to the volumes of its containers."""
     return mounted(spec, "", mounts).map_side_containers(lambda side: mounted(side, side.name, mounts))
 
@@ -155,7 +159,7 @@ def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
     )
 
 
-def upgraded(spec: AppSpec) -> AppSpec:
+def upgrade_legacy_volumes(spec: AppSpec) -> AppSpec:
     """Convert the spec of a stack service or Helm pod to the format used since feature level 4.
 
     Before that, anonymous volumes were stored as scratch directories. The conversion is safe because a compose file has
@@ -165,10 +169,10 @@ def upgraded(spec: AppSpec) -> AppSpec:
         return replace(spec, image_volumes="discard")
     if STACK_LABEL not in spec.labels:
         return spec
-    return _upgraded(spec).map_side_containers(_upgraded)
+    return _scratch_to_anonymous(spec).map_side_containers(_scratch_to_anonymous)
 
 
-def _upgraded(container: C) -> C:
+def _scratch_to_anonymous(container: C) -> C:
     former = [mount for mount in container.scratch if not mount.memory and mount.name is None]
     if not former:
         return container
@@ -179,11 +183,11 @@ def _upgraded(container: C) -> C:
     )
 
 
-def downgraded(spec: AppSpec) -> AppSpec:
+def downgrade_anonymous_volumes(spec: AppSpec) -> AppSpec:
     """Convert the spec of a stack service or pod to the format that a cluster below feature level 4 can store."""
-    return _downgraded(replace(spec, image_volumes="keep")).map_side_containers(_downgraded)
+    return _anonymous_to_scratch(replace(spec, image_volumes="keep")).map_side_containers(_anonymous_to_scratch)
 
 
-def _downgraded(container: C) -> C:
+def _anonymous_to_scratch(container: C) -> C:
     scratch = [ScratchMount(mount_path=path) for path in container.anonymous_volumes]
     return replace(container, scratch=[*container.scratch, *scratch], anonymous_volumes=[])

@@ -21,7 +21,7 @@ class Revision(Struct, frozen=True):
     reason: str = ""
 
 
-def find_entry_index(revision: int) -> int:
+def revision_to_log_index(revision: int) -> int:
     """Return the Raft log index at which a revision's spec was stored. See `Draft.put_spec` for negative revisions."""
     return revision if revision > 0 else -revision // 64
 
@@ -128,7 +128,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         others = filter(None, self.spec.ports_by_service) if self.spec.ports else ()
         return tuple(dict.fromkeys((self.service_name, *self.spec.aliases, *others)))
 
-    def ports_in(self, service: str, spec: AppSpec) -> list[Port]:
+    def list_service_ports(self, service: str, spec: AppSpec) -> list[Port]:
         """Return the ports that a replica with `spec` contributes to `service`.
 
         `spec` may be any revision of the app.
@@ -143,6 +143,6 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         ports = list(by_service.get(service, ()))
         if self.spec.has_alias(service):
             # An alias gets the same ports, but only the app's own service publishes them.
-            own = self.ports_in(self.service_name, spec)
+            own = self.list_service_ports(self.service_name, spec)
             ports += [port.unpublished for port in own]
         return ports

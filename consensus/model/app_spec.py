@@ -17,8 +17,8 @@ from consensus.model.http_route import HttpRoute, route_problems
 from consensus.model.image_update import ImageUpdates
 from consensus.model.namespace import Name, Reference, short
 from consensus.model.node import HostPort
-from consensus.model.published_port import PublishedPort, PublishMode, canonical, check_host_address
-from consensus.model.quantity import Duration, duration_problems, duration_s, parse_problems
+from consensus.model.published_port import PublishedPort, PublishMode, check_host_address, normalize_host_address
+from consensus.model.quantity import Duration, catch_parse_problems, duration_problems, duration_s
 from consensus.model.restart import RestartPolicy
 from consensus.model.strategy import AB_TEST_IN_SPEC_MESSAGE, ABTesting, Amount, Strategy, resolve_replica_count
 from consensus.model.workload import PortNumber, WorkloadSpec
@@ -70,7 +70,7 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         """The port and address at which the nodes publish this port, or None if it is not published."""
         if self.host_port is None:
             return None
-        return PublishedPort(self.host_port, self.protocol, canonical(self.host_address))
+        return PublishedPort(self.host_port, self.protocol, normalize_host_address(self.host_address))
 
     @property
     def unpublished(self) -> Port:
@@ -171,7 +171,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     without_copy: WithoutCopy = "continue"
 
     @property
-    def own_endpoint_mode(self) -> EndpointMode | None:
+    def effective_endpoint_mode(self) -> EndpointMode | None:
         """The effective `endpoint_mode`: the configured one, or else ``vip`` for the apps of stacks."""
         return self.endpoint_mode or ("vip" if STACK_LABEL in self.labels else None)
 
@@ -179,7 +179,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Return the endpoint mode that the app requests for `service`, which must be one of its services."""
         virtual = self.find_virtual_service(service)
         if virtual is None:
-            return self.own_endpoint_mode
+            return self.effective_endpoint_mode
         return "dnsrr" if virtual.headless else "vip"
 
     def find_virtual_service(self, service: str) -> VirtualService | None:
@@ -225,7 +225,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """
         if self.drain_timeout is None:
             # Clients of a virtual address need no declared port. A replica with volumes would delay its successor.
-            has_clients = self.ports or (self.own_endpoint_mode == "vip" and not self.volumes)
+            has_clients = self.ports or (self.effective_endpoint_mode == "vip" and not self.volumes)
             return DRAIN_TIMEOUT_S if has_clients else 0.0
         return duration_s(self.drain_timeout)
 
@@ -251,7 +251,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         for port in self.ports:
             if port.host_port is not None:
                 key = port.host_port, port.protocol
-                own = _EVERYWHERE if port.host_address is None else (canonical(port.host_address),)
+                own = _EVERYWHERE if port.host_address is None else (normalize_host_address(port.host_address),)
                 addresses[key] = addresses[key] + own if key in addresses else own
         return addresses
 
@@ -280,11 +280,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return frozenset(
             HostPort(port.host_port, port.protocol)
             for port in self.ports
-            if port.host_port is not None and not canonical(port.host_address)
+            if port.host_port is not None and not normalize_host_address(port.host_address)
         )
 
     @cached_property
-    def has_host_mode(self) -> bool:
+    def has_host_mode_port(self) -> bool:
         """Whether any port is published only on the nodes that run replicas."""
         return any(port.mode == "host" for port in self.ports)
 
@@ -317,7 +317,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @cached_property
     def routed_ports(self) -> frozenset[int]:
         """The container ports that receive requests from routes."""
-        return frozenset(port for route in self.routes if (port := self.port_of(route)) is not None)
+        return frozenset(port for route in self.routes if (port := self.find_route_port(route)) is not None)
 
     @cached_property
     def published_container_ports(self) -> Mapping[str, frozenset[int]]:
@@ -328,7 +328,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             for protocol in ("tcp", "udp")
         }
 
-    def port_of(self, route: HttpRoute) -> int | None:
+    def find_route_port(self, route: HttpRoute) -> int | None:
         """Return the container port that receives the requests of `route`, or None if the route is a redirect."""
         if route.redirect is not None:
             return None
@@ -337,14 +337,14 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from super().problems()
         if self.drain_timeout is not None:
-            yield from parse_problems("drain_timeout", duration_s, self.drain_timeout)
+            yield from catch_parse_problems("drain_timeout", duration_s, self.drain_timeout)
         if self.update_strategy is not None:
             yield from ((f"update_strategy.{name}", text) for name, text in self.update_strategy.problems())
             if isinstance(self.update_strategy, ABTesting):
                 yield "update_strategy", f"expected another than ab-testing: {AB_TEST_IN_SPEC_MESSAGE}"
         yield from duration_problems(self, ("reschedule_after",))
         if self.is_global:
-            yield from self._not_global()
+            yield from self._global_mode_problems()
         if self.autoscale is not None:
             yield from ((f"autoscale.{name}", text) for name, text in self.autoscale.problems())
         if self.image_updates is not None:
@@ -362,7 +362,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 if bind.shared is False and not bind.read_only:
                     yield f"binds[{i}].shared", problem
         if self.min_available is not None:
-            yield from parse_problems(
+            yield from catch_parse_problems(
                 "min_available", lambda given: resolve_replica_count(given, 1, up=True), self.min_available
             )
         yield from ((f"restart.{name}", text) for name, text in self.restart.problems())
@@ -393,7 +393,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield f"virtual_services[{i}].name", f"expected a service of the app, once, got {service.name!r}"
             names.discard(service.name)
 
-    def _not_global(self) -> Iterator[tuple[str, str]]:
+    def _global_mode_problems(self) -> Iterator[tuple[str, str]]:
         problem = "expected none with mode global: it has one replica on each node that fits"
         if self.replicas != 1:
             yield "replicas", problem
@@ -428,7 +428,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield f"ports[{i}].{place}", f"{number}/{port.protocol} of service {service!r} leads to port {target}"
             try:
                 front = port.published
-                check_host_address(canonical(port.host_address))
+                check_host_address(normalize_host_address(port.host_address))
             except ValueError:
                 yield f"ports[{i}].host_address", f"expected an IP address, got {port.host_address!r}"
                 continue

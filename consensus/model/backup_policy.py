@@ -13,10 +13,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from consensus.model.backup_selection import (
     HostPathChoices,
-    list_choice_problems,
-    list_patterns,
-    make_filter,
-    split_choice,
+    list_exclusion_patterns,
+    list_host_path_problems,
+    make_exclusion_filter,
+    split_node_and_path,
 )
 from consensus.model.clone import RestoreTests
 from consensus.model.ownership import Person
@@ -118,10 +118,10 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     @property
     def included(self) -> frozenset[str]:
-        return frozenset(split_choice(each)[1] for each in self.include or ())
+        return frozenset(split_node_and_path(each)[1] for each in self.include or ())
 
     @property
-    def named_volumes(self) -> list[str]:
+    def excluded_volume_names(self) -> list[str]:
         return [each.partition(":")[0] for each in self.exclude if not each.startswith("/")]
 
     def list_size_problems(self, present: StackBackupSettings) -> Iterator[tuple[str, str]]:
@@ -138,15 +138,15 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
         `volumes` lists the unqualified names of the volumes that may be excluded.
         """
-        if unknown := [name for name in self.named_volumes if name not in volumes]:
+        if unknown := [name for name in self.excluded_volume_names if name not in volumes]:
             names = ", ".join(sorted(volumes)[:10]) or "it has none"
             yield "exclude", f"expected a host path or a volume of the stack ({names}), got {unknown[0][:80]!r}"
-        yield from (("include", text) for text in list_choice_problems(self.include or ()))
+        yield from (("include", text) for text in list_host_path_problems(self.include or ()))
         if both := sorted(self.included.intersection(self.exclude)):
             yield "include", f"expected a host path that is not also excluded, got {both[0][:80]!r}"
-        for name in sorted({*self.named_volumes, *self.included}):
+        for name in sorted({*self.excluded_volume_names, *self.included}):
             try:
-                make_filter(list_patterns(self.exclude, name))
+                make_exclusion_filter(list_exclusion_patterns(self.exclude, name))
             except PatternError as error:
                 yield "exclude", f"{name[:80]}: {error}"
         if self.schedule is not None and self.schedule != OFF:

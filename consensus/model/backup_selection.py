@@ -19,7 +19,7 @@ _SYSTEM_TREES = ("/dev", "/proc", "/run", "/sys", "/var/run")
 _SYSTEM_DIRECTORIES = ("/", "/bin", "/boot", "/etc", "/lib", "/lib64", "/sbin", "/usr", "/usr/bin", "/usr/lib", "/var")
 
 
-def split_choice(text: str) -> tuple[str, str]:
+def split_node_and_path(text: str) -> tuple[str, str]:
     """Split ``[NODE:]/PATH`` into (node, normalized path). The node is "" if none is given."""
     node, _, path = ("", "", text) if text.startswith("/") else text.partition(":")
     return node, normalize_path(path) if path.startswith("/") else ""
@@ -29,7 +29,7 @@ def is_within(path: str, directory: str) -> bool:
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
-def overlaps(one: str, other: str) -> bool:
+def paths_overlap(one: str, other: str) -> bool:
     return is_within(one, other) or is_within(other, one)
 
 
@@ -38,8 +38,8 @@ def is_system_path(path: str) -> bool:
     return path in _SYSTEM_DIRECTORIES or any(is_within(path, each) for each in _SYSTEM_TREES)
 
 
-def list_choice_problems(choices: Sequence[str]) -> Iterator[str]:
-    paths = [split_choice(each)[1] for each in choices]
+def list_host_path_problems(choices: Sequence[str]) -> Iterator[str]:
+    paths = [split_node_and_path(each)[1] for each in choices]
     for text, path in zip(choices, paths, strict=True):
         if not path or ".." in path.split("/") or not text.isprintable() or text.startswith(":"):
             yield f"expected /PATH or NODE:/PATH, without `..`, got {text[:80]!r}"
@@ -50,12 +50,12 @@ def list_choice_problems(choices: Sequence[str]) -> Iterator[str]:
             yield f"expected each path once, but {outer[:80]!r} contains {inner[:80]!r}"
 
 
-def list_patterns(exclusions: Iterable[str], name: str) -> tuple[str, ...]:
+def list_exclusion_patterns(exclusions: Iterable[str], name: str) -> tuple[str, ...]:
     """Return the exclusion patterns for the volume or host path `name`, in their original order."""
     return tuple(each.removeprefix(f"{name}:") for each in exclusions if each.startswith(f"{name}:"))
 
 
-def make_filter(*lists: Sequence[str]) -> FileFilter | None:
+def make_exclusion_filter(*lists: Sequence[str]) -> FileFilter | None:
     """Return a filter that matches the paths excluded by any of the pattern lists.
 
     Returns None if all lists are empty. Raises PatternError.

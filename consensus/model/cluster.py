@@ -46,7 +46,7 @@ class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.step % 3 == 0
 
     @property
-    def trusts_earlier(self) -> bool:
+    def trusts_previous_ca(self) -> bool:
         """Whether the previous CA is still trusted, because nodes may still have its certificates."""
         return self.step % 3 == 2
 
@@ -98,7 +98,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         rotation, pems = self.ca_rotation, [self.ca_certificate_pem]
         if rotation is not None and rotation.next is not None:
             pems.append(rotation.next.certificate_pem)
-        elif rotation is not None and rotation.trusts_earlier:
+        elif rotation is not None and rotation.trusts_previous_ca:
             pems.append(rotation.links[0].earlier_pem)
         return tuple(pem.decode() for pem in pems)
 
@@ -111,6 +111,6 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """
         rotation = self.ca_rotation
         links = () if rotation is None else rotation.links
-        newest = () if rotation is not None and rotation.trusts_earlier else (self.ca_certificate_pem,)
+        newest = () if rotation is not None and rotation.trusts_previous_ca else (self.ca_certificate_pem,)
         crosses, earlier = (link.cross_pem for link in links), (link.earlier_pem for link in reversed(links))
         return b"".join((*crosses, *earlier, *newest)).decode()

@@ -13,13 +13,13 @@ SAFE_MODE = "safe-mode"
 """A pseudo-component that represents all optional components of a daemon that was started without them."""
 
 
-def name_subject(node_id: str, part: str) -> str:
+def make_alert_subject(node_id: str, part: str) -> str:
     """Return the alert subject ``NODE.COMPONENT``. Node ids may contain dots, but component names do not."""
     return f"{node_id}.{part}"
 
 
-def split_subject(subject: str) -> tuple[str, str]:
-    """Split an alert subject into (node id, component). The inverse of `name_subject`."""
+def split_alert_subject(subject: str) -> tuple[str, str]:
+    """Split an alert subject into (node id, component). The inverse of `make_alert_subject`."""
     node_id, _, part = subject.rpartition(".")
     return node_id, part
 
@@ -27,4 +27,4 @@ def split_subject(subject: str) -> tuple[str, str]:
 def list_failing_components(alerts: Iterable[Alert]) -> list[tuple[str, str]]:
     """Return the sorted (node id, component) pairs of all alerts about failed components."""
     subjects = (subject for kind, subject in (alert.topic for alert in alerts) if kind is AlertKind.PART_FAILED)
-    return sorted(map(split_subject, subjects))
+    return sorted(map(split_alert_subject, subjects))

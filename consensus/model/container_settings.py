@@ -12,18 +12,18 @@ from msgspec import Meta, Struct, field
 
 from consensus.model.container import env_problems
 from consensus.model.container_values import (
-    capability,
     device,
-    group,
-    security_option,
-    ulimit_name,
-    unreadable_items,
+    list_item_parse_problems,
+    normalize_capability,
+    parse_security_option,
     user,
+    validate_group,
+    validate_ulimit_name,
 )
 from consensus.model.devices import GpuCount, Vendor, is_cdi_name
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
-from consensus.model.quantity import Memory, memory_bytes, parse_problems
+from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
 from consensus.model.resources import Resources
 
 ReplicaFact = Literal["id", "name", "app", "namespace", "slot", "address", "node", "node_address"]
@@ -140,27 +140,27 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the validation errors that the types cannot catch, as (field path, message)."""
         for name, parse in (
-            ("group_add", group),
-            ("cap_add", capability),
-            ("cap_drop", capability),
-            ("security_opt", security_option),
+            ("group_add", validate_group),
+            ("cap_add", normalize_capability),
+            ("cap_drop", normalize_capability),
+            ("security_opt", parse_security_option),
             ("devices", _check_device),
         ):
-            yield from unreadable_items(name, parse, getattr(self, name))
+            yield from list_item_parse_problems(name, parse, getattr(self, name))
         if self.gpu_vendor is not None and self.gpus is None:
             yield "gpu_vendor", "expected none without `gpus`"
         if self.user is not None:
-            yield from parse_problems("user", user, self.user)
+            yield from catch_parse_problems("user", user, self.user)
         if "\0" in (self.working_dir or ""):
             yield "working_dir", f"expected a path without zero bytes, got {self.working_dir!r}"
         for name, value in self.ulimits.items():
-            yield from parse_problems("ulimits", ulimit_name, name)
+            yield from catch_parse_problems("ulimits", validate_ulimit_name, name)
             numbers = (value,) if isinstance(value, int) else (value.soft, value.hard)
             if max(numbers) > _MAX_ULIMIT:
                 yield f"ulimits.{name}", f"expected {_MAX_ULIMIT} at most, or -1 for unlimited"
             elif isinstance(value, int) and value < -1:
                 yield f"ulimits.{name}", f"expected a number, or -1 for unlimited, got {value}"
-            elif isinstance(value, Ulimit) and _exceeds(value.soft, value.hard):
+            elif isinstance(value, Ulimit) and _soft_exceeds_hard(value.soft, value.hard):
                 yield f"ulimits.{name}.soft", f"expected at most the hard limit {value.hard}, got {value.soft}"
         if self.shm_size is not None:
             yield from _size_problems("shm_size", self.shm_size)
@@ -206,7 +206,7 @@ def _check_device(text: str) -> None:
     device(text)
 
 
-def _exceeds(soft: int, hard: int) -> bool:
+def _soft_exceeds_hard(soft: int, hard: int) -> bool:
     """Return whether the soft limit exceeds the hard limit, where -1 means unlimited."""
     return hard != -1 and (soft == -1 or soft > hard)
 

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
-from consensus.model.quantity import parse_problems
+from consensus.model.quantity import catch_parse_problems
 from consensus.model.urls import parse_address
 
 ALL = "ALL"
@@ -50,7 +50,7 @@ class Device(Struct, frozen=True):
     permissions: str = "rwm"
 
 
-def capability(text: str) -> str:
+def normalize_capability(text: str) -> str:
     """Normalize a capability name, or ALL: ``net_admin`` and ``CAP_NET_ADMIN`` both become NET_ADMIN."""
     name = text.strip().upper().removeprefix("CAP_")
     if name != ALL and name not in CAPABILITIES:
@@ -68,7 +68,7 @@ def device(text: str) -> Device:
     return Device(paths[0], paths[-1], permissions)
 
 
-def ulimit_name(text: str) -> str:
+def validate_ulimit_name(text: str) -> str:
     if text not in ULIMITS:
         raise ValueError(f"expected one of {', '.join(sorted(ULIMITS))}, got {text!r}")
     return text
@@ -76,33 +76,33 @@ def ulimit_name(text: str) -> str:
 
 def user(text: str) -> str:
     """Validate a user name or ID, optionally followed by ``:GROUP``."""
-    return _matching(_USER, text, "a user such as 999, 999:999 or postgres")
+    return _require_match(_USER, text, "a user such as 999, 999:999 or postgres")
 
 
-def group(value: int | str) -> str:
-    return _matching(_GROUP, str(value), "the name or number of a group")
+def validate_group(value: int | str) -> str:
+    return _require_match(_GROUP, str(value), "the name or number of a group")
 
 
 def host_name(text: str) -> str:
-    return _matching(_HOST_NAME, text, "a host name")
+    return _require_match(_HOST_NAME, text, "a host name")
 
 
 def host_address(text: str) -> str:
     """Validate an IP address for /etc/hosts, or the value HOST_GATEWAY."""
-    return text if text == HOST_GATEWAY else _address(text, f"an IP address or {HOST_GATEWAY}")
+    return text if text == HOST_GATEWAY else _require_ip_address(text, f"an IP address or {HOST_GATEWAY}")
 
 
 def resolver(text: str) -> str:
-    return _address(text, "the IP address of a DNS server")
+    return _require_ip_address(text, "the IP address of a DNS server")
 
 
 def search_domain(text: str) -> str:
     """Validate a DNS search domain, or ``.`` for none."""
-    return text if text == "." else _matching(_HOST_NAME, text.rstrip("."), "a domain")
+    return text if text == "." else _require_match(_HOST_NAME, text.rstrip("."), "a domain")
 
 
 def resolver_option(text: str) -> str:
-    return _matching(_RESOLVER_OPTION, text, "an option of resolv.conf such as ndots:2")
+    return _require_match(_RESOLVER_OPTION, text, "an option of resolv.conf such as ndots:2")
 
 
 def sysctl_scope(name: str) -> Literal["network", "ipc"]:
@@ -118,7 +118,7 @@ def sysctl_scope(name: str) -> Literal["network", "ipc"]:
     )
 
 
-def security_option(text: str) -> tuple[str, str]:
+def parse_security_option(text: str) -> tuple[str, str]:
     """Parse a ``docker run --security-opt`` option into (name, value). The separator is ``=`` or ``:``."""
     name, _, value = re.sub("[:=]", "\0", text, count=1).partition("\0")
     match name:
@@ -144,20 +144,22 @@ def _is_json_object(text: str) -> bool:
         return False
 
 
-def _matching(pattern: re.Pattern[str], text: str, expected: str) -> str:
+def _require_match(pattern: re.Pattern[str], text: str, expected: str) -> str:
     if not pattern.fullmatch(text):
         raise ValueError(f"expected {expected}, got {text!r}")
     return text
 
 
-def _address(text: str, expected: str) -> str:
+def _require_ip_address(text: str, expected: str) -> str:
     try:
         return str(parse_address(text))
     except ValueError:
         raise ValueError(f"expected {expected}, got {text!r}") from None
 
 
-def unreadable_items(path: str, parse: Callable[[Any], object], values: Iterable[object]) -> Iterator[tuple[str, str]]:
+def list_item_parse_problems(
+    path: str, parse: Callable[[Any], object], values: Iterable[object]
+) -> Iterator[tuple[str, str]]:
     """Yield an error at ``path[i]`` for each of the `values` that `parse` rejects."""
     for i, value in enumerate(values):
-        yield from parse_problems(f"{path}[{i}]", parse, value)
+        yield from catch_parse_problems(f"{path}[{i}]", parse, value)

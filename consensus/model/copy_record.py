@@ -40,7 +40,7 @@ REASONS: dict[KeptReason, str] = {
 }
 
 
-def legacy_name(cluster_id: str, node_id: str, volume: str) -> str:
+def make_legacy_engine_name(cluster_id: str, node_id: str, volume: str) -> str:
     """Return the engine volume name used below feature level 4.
 
     These names can collide: node `a-b` with volume `c` gets the same name as node `a` with volume `b-c`.
@@ -48,10 +48,10 @@ def legacy_name(cluster_id: str, node_id: str, volume: str) -> str:
     return f"hivemind-{cluster_id[:12]}-{node_id}-{flatten_reference(volume)}"
 
 
-def unique_name(cluster_id: str, node_id: str, volume: str, seed: str, *, pooled: bool = False) -> str:
+def make_unique_engine_name(cluster_id: str, node_id: str, volume: str, seed: str, *, pooled: bool = False) -> str:
     """Return the engine volume name for a new copy. Different arguments give different names, even ignoring case."""
     digest = hashlib.sha256("\0".join((cluster_id, node_id, volume, seed)).encode()).hexdigest()[:16]
-    stem = legacy_name(cluster_id, node_id, volume)
+    stem = make_legacy_engine_name(cluster_id, node_id, volume)
     if pooled:
         stem = _POOLED_PREFIX + stem.removeprefix("hivemind-")
     return f"{stem[:_MAX_STEM_LENGTH]}-{digest}"
@@ -62,7 +62,7 @@ def is_pooled(engine_name: str) -> bool:
     return engine_name.startswith(_POOLED_PREFIX)
 
 
-def live_id(volume: str, node_id: str) -> str:
+def live_copy_id(volume: str, node_id: str) -> str:
     return f"{volume}@{node_id}"
 
 

@@ -20,7 +20,7 @@ SIGNALS = frozenset(
 """The Linux signal names. The `signal` module is not used, because this code may run on Windows."""
 
 
-def mounted(settings: ContainerSettings) -> Iterator[tuple[DataKind, DataMount]]:
+def list_secret_and_config_mounts(settings: ContainerSettings) -> Iterator[tuple[DataKind, DataMount]]:
     """Yield (kind, mount) for each secret and config file of the container."""
     for secret in settings.secrets:
         yield "secret", secret
@@ -28,7 +28,7 @@ def mounted(settings: ContainerSettings) -> Iterator[tuple[DataKind, DataMount]]
         yield "config", config
 
 
-def data_problems(
+def data_mount_problems(
     settings: ContainerSettings, variables: Collection[str], mount_paths: Collection[str]
 ) -> Iterator[tuple[str, str]]:
     """Yield the errors in a container's secret and config mounts, as (field, message).
@@ -41,7 +41,7 @@ def data_problems(
     for kind, mounts in (("secret", settings.secrets), ("config", settings.configs)):
         for i, mount in enumerate(mounts):
             field = f"{kind}s[{i}]"
-            yield from ((f"{field}.{name}", text) for name, text in _own_problems(mount))
+            yield from ((f"{field}.{name}", text) for name, text in _single_mount_problems(mount))
             if mount.env is not None:
                 if mount.env in taken:
                     yield f"{field}.env", f"{mount.env} is set by {taken[mount.env]}, too"
@@ -59,10 +59,10 @@ def data_problems(
             field, path = f"data_directories[{i}].empty[{j}]", f"{normalize_path(directory.mount_path)}/{name}"
             # Represent a directory by a dummy file inside it, so that a file at or above its path conflicts.
             files.setdefault(f"{path}." if name.endswith("/") else path, field)
-    yield from _nested_files(files)
+    yield from _nested_file_problems(files)
 
 
-def _nested_files(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+def _nested_file_problems(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yield an error for each file whose path is below another file.
 
     `fields` maps each path to the field that defines it. The error is reported at the later field.
@@ -75,7 +75,7 @@ def _nested_files(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
             yield field, f"{path} and {other}, the path of {fields[other]}, cannot both be files"
 
 
-def _own_problems(mount: DataMount) -> Iterator[tuple[str, str]]:
+def _single_mount_problems(mount: DataMount) -> Iterator[tuple[str, str]]:
     if mount.pinned:
         yield "pinned", "expected none: only the cluster sets it; use version"
     if mount.skipped and not (mount.version and mount.version < mount.skipped < 2**63):

@@ -17,14 +17,16 @@ _MONGO_CONFIG = "/data/configdb"
 _DATA_PATHS = (*_POSTGRES, "/var/lib/mysql", "/data/db")
 
 
-def stays_unused(container: AppSpec | SideContainer, path: str) -> bool:
+def is_volume_path_unused(container: AppSpec | SideContainer, path: str) -> bool:
     """Return whether the server writes no data to its image's `VOLUME` at `path`."""
-    words = list_words(container)
+    words = list_command_words(container)
     if path == _MONGO_CONFIG:
         # Only the config server of a sharded MongoDB cluster uses this path.
         return not any("--configsvr" in word or path in word for word in words)
     if path in _POSTGRES and (own := container.env.get("PGDATA", "")).startswith("/"):
-        is_mounted = any(is_within(own, each) and not is_within(path, each) for each, _ in list_mounts(container))
+        is_mounted = any(
+            is_within(own, each) and not is_within(path, each) for each, _ in list_writable_mounts(container)
+        )
         return is_mounted or not is_within(own, path)
     return False
 
@@ -36,15 +38,15 @@ def find_misplaced_mount(container: AppSpec | SideContainer, path: str) -> tuple
     """
     if path not in _DATA_PATHS:
         return None
-    settings = " ".join([*list_words(container), *container.env.values()])
-    for mount_path, source in list_mounts(container):
+    settings = " ".join([*list_command_words(container), *container.env.values()])
+    for mount_path, source in list_writable_mounts(container):
         is_inside = mount_path == posixpath.join(path, "data") and mount_path not in settings
         if is_inside or mount_path == posixpath.dirname(path):
             return mount_path, source
     return None
 
 
-def list_mounts(container: AppSpec | SideContainer) -> list[tuple[str, str]]:
+def list_writable_mounts(container: AppSpec | SideContainer) -> list[tuple[str, str]]:
     volumes = [(normalize_path(each.mount_path), each.name) for each in container.volumes if not each.read_only]
     return [
         *volumes,
@@ -52,7 +54,7 @@ def list_mounts(container: AppSpec | SideContainer) -> list[tuple[str, str]]:
     ]
 
 
-def list_words(container: AppSpec | SideContainer) -> list[str]:
+def list_command_words(container: AppSpec | SideContainer) -> list[str]:
     return [*(container.entrypoint or ()), *(container.command or ()), *(container.args or ())]
 
 

@@ -43,10 +43,10 @@ class DataTransfer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     skipped: tuple[str, ...] = ()
     status: Literal["pending", "copied", "reverted"] = "pending"
 
-    def fills(self, volume: str) -> bool:
+    def fills_volume(self, volume: str) -> bool:
         return any(each.volume == volume and each.line is not None for each in self.paths)
 
     @property
-    def only_keeps(self) -> bool:
+    def only_saves_retained_copies(self) -> bool:
         """Whether all files go to retained copies, so that the new replica need not wait for the transfer."""
         return all(each.line is None for each in self.paths)

@@ -34,7 +34,7 @@ _MAJOR_FIRST = re.compile(r"([0-9]{1,2})(?:\Z|[.-]|alpha|beta|rc)")
 _MAJOR_ANYWHERE = re.compile(r"(?:^|[_.-])pg([0-9]{2})(?:\Z|[_.-])")
 
 
-def guess_major(image: str) -> int | None:
+def guess_postgres_major(image: str) -> int | None:
     """Return the major version of PostgreSQL that the tag names, as in ``postgres:17.2`` or ``pgvector:pg17``."""
     tag = image.partition("@")[0].rpartition("/")[2].partition(":")[2]
     is_numbered = repository(image).rpartition("/")[2] in _NUMBERED_BY_SERVER

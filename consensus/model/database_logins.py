@@ -32,15 +32,15 @@ LOGINS: Mapping[Engine, Login] = {
 }
 
 
-def name_reference(database: str) -> str:
+def name_password_reference(database: str) -> str:
     """Return the name of the secret reference for the password of `database`."""
     return f"{PREFIX}PASSWORD_OF_{database.upper().replace('-', '_')}"
 
 
-def refer_to_password(database: str) -> str:
-    return f"$({name_reference(database)})"
+def format_password_reference(database: str) -> str:
+    return f"$({name_password_reference(database)})"
 
 
 def make_url(database: str, engine: Engine) -> str:
     """Return the connection URL, with a secret reference in place of the password."""
-    return LOGINS[engine].make_url(database, refer_to_password(database))
+    return LOGINS[engine].make_url(database, format_password_reference(database))

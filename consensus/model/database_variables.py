@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from consensus.model.database_logins import LOGINS, Engine, make_url, refer_to_password
+from consensus.model.database_logins import LOGINS, Engine, format_password_reference, make_url
 
 DATABASE_PREFIX = "HIVEMIND_DB_"
 FALLBACK_PREFIX = f"{DATABASE_PREFIX}_"
@@ -31,7 +31,7 @@ def map_database_variables(databases: Mapping[str, tuple[Engine, str]]) -> dict[
     for name, (engine, variable) in databases.items():
         login, url = LOGINS[engine], make_url(name, engine)
         parts = {"URL": url, "HOST": name, "PORT": str(login.port), "USER": login.user}
-        parts |= {"PASSWORD": refer_to_password(name)} | ({"NAME": login.database} if login.database else {})
+        parts |= {"PASSWORD": format_password_reference(name)} | ({"NAME": login.database} if login.database else {})
         variables |= {f"{DATABASE_PREFIX}{name.upper().replace('-', '_')}_{key}": text for key, text in parts.items()}
         if uses[variable] == 1:
             variables[FALLBACK_PREFIX + variable] = url
@@ -42,7 +42,7 @@ def omit_database_variables(variables: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in variables.items() if not name.startswith(DATABASE_PREFIX)}
 
 
-def list_names(template: str) -> Iterator[str]:
+def list_referenced_variables(template: str) -> Iterator[str]:
     """Yield the name in each ``${NAME}`` or ``$NAME``, and "" for any other expression that starts with ``${``."""
     return (found[1] or found[2] or "" for found in _NAME.finditer(template) if found[0] != "$$")
 
@@ -52,7 +52,7 @@ def look_up(name: str, variables: Mapping[str, str]) -> str | None:
     return variables.get(name, variables.get(FALLBACK_PREFIX + name))
 
 
-def expand_names(template: str, variables: Mapping[str, str]) -> str:
+def expand_variable_references(template: str, variables: Mapping[str, str]) -> str:
     """Expand the variable references in `template`. Unknown variables are empty, and ``$$`` is a dollar sign."""
 
     def fill(found: re.Match[str]) -> str:

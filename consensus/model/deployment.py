@@ -154,7 +154,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stopped_at_s: float = 0.0
     serving_at_rollback: tuple[Share, ...] = ()
 
-    def run_of_hook(self, name: str) -> str | None:
+    def find_hook_run_id(self, name: str) -> str | None:
         """Return the run ID of the hook `name`, or None if the hook has not started."""
         return next((hook.run_id for hook in self.hook_runs if hook.name == name), None)
 
@@ -196,7 +196,7 @@ def batch_size(strategy: RollingUpdate, replicas: int) -> int:
     return sum(strategy.at_once(replicas))
 
 
-def shares(app: App, deployment: Deployment | None) -> list[Share]:
+def compute_replica_shares(app: App, deployment: Deployment | None) -> list[Share]:
     """Return the desired replica count of each revision, newest first. Excludes a blue-green standby set."""
     replicas = app.spec.replicas
     if deployment is None or deployment.promoted or deployment.status is DeploymentStatus.ROLLING_BACK:
@@ -205,7 +205,7 @@ def shares(app: App, deployment: Deployment | None) -> list[Share]:
         return [Share(app.revision, replicas)]
     wanted = [
         Share(revision, count)
-        for revision, count in zip(deployment.new_revisions, _new_replicas(deployment, replicas), strict=True)
+        for revision, count in zip(deployment.new_revisions, _count_new_replicas(deployment, replicas), strict=True)
     ]
     rest = replicas - sum(share.replicas for share in wanted)
     if isinstance(deployment.strategy, Simple):
@@ -223,7 +223,7 @@ class RequestShare(Struct, frozen=True):
     replicas: int
 
 
-def request_split(app: App, deployment: Deployment | None) -> dict[int, RequestShare]:
+def compute_traffic_split(app: App, deployment: Deployment | None) -> dict[int, RequestShare]:
     """Return the traffic share of each new revision, if the strategy splits traffic.
 
     The current revision gets the rest. During a rollback, these are the shares of the interrupted step, which serve as
@@ -237,14 +237,14 @@ def request_split(app: App, deployment: Deployment | None) -> dict[int, RequestS
         percents = [strategy.percentages[min(step, len(strategy.percentages)) - 1]]
     elif isinstance(strategy, ABTesting) and step == 1:
         percents = [variant.percentage for variant in strategy.variants]
-    counts = _new_replicas(deployment, app.spec.replicas) if percents else []
+    counts = _count_new_replicas(deployment, app.spec.replicas) if percents else []
     return {
         revision: RequestShare(percent, count)
         for revision, percent, count in zip(deployment.new_revisions, percents, counts, strict=False)
     }
 
 
-def _new_replicas(deployment: Deployment, replicas: int) -> list[int]:
+def _count_new_replicas(deployment: Deployment, replicas: int) -> list[int]:
     """Return the desired replica count of each new revision at the current step."""
     strategy, step = deployment.strategy, deployment.step
     match strategy:
@@ -263,10 +263,10 @@ def _new_replicas(deployment: Deployment, replicas: int) -> list[int]:
         case ABTesting():
             if step >= 2:
                 return [replicas]
-            return _split([variant.percentage for variant in strategy.variants], replicas)
+            return _split_by_largest_remainder([variant.percentage for variant in strategy.variants], replicas)
 
 
-def _split(percentages: list[int], replicas: int) -> list[int]:
+def _split_by_largest_remainder(percentages: list[int], replicas: int) -> list[int]:
     """Divide `replicas` by the largest remainder method. Each part gets at least one replica if there are enough."""
     exact = [percentage * replicas for percentage in percentages]
     counts = [value // 100 for value in exact]

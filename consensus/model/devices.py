@@ -82,7 +82,7 @@ def _choose_gpus(need: DeviceNeed, offer: Offer, taken: Set[str], *, preferred: 
     """Choose the GPUs for `need`, all from one vendor. Return None if no vendor has enough available."""
     if not need.gpus:
         return []
-    units = list_units(offer)
+    units = list_individual_devices(offer)
     vendors = sorted({unit.partition("/")[0] for unit in units}) if need.vendor is None else [need.vendor]
     for vendor in sorted(vendors, key=lambda each: (*_PREFERRED, each).index(each)):
         gpus = [unit for unit in units if unit.startswith(f"{vendor}/gpu=")]
@@ -94,12 +94,12 @@ def _choose_gpus(need: DeviceNeed, offer: Offer, taken: Set[str], *, preferred: 
     return None
 
 
-def list_units(offer: Offer) -> list[str]:
+def list_individual_devices(offer: Offer) -> list[str]:
     """Return the individual devices in natural order, with ``=2`` before ``=10``."""
     return sorted({unit for units in offer.values() for unit in units}, key=lambda unit: (len(unit), unit))
 
 
-def describe_needs(needs: Iterable[DeviceNeed]) -> str:
+def describe_device_needs(needs: Iterable[DeviceNeed]) -> str:
     """Describe the requested devices for a message: ``2 GPUs of nvidia.com and example.com/fpga=0``."""
     words: list[str] = []
     for need in needs:

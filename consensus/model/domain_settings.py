@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
-from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
+from consensus.model.http_route import WILDCARD, ascii_domain, validate_domain
 from consensus.model.observability_settings import URL_PATTERN, SecretName
 
 API_DOMAIN = "domains.api"
@@ -136,12 +136,12 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         if self.dns_provider in _LOCAL_PROVIDERS:
             raise ValueError("expected a provider that runs no program and asks no person")
         if self.api:
-            force_setattr(self, "api", valid_domain(ascii_domain(self.api)))
+            force_setattr(self, "api", validate_domain(ascii_domain(self.api)))
         if self.api.startswith(WILDCARD):
             raise ValueError("expected a domain without a wildcard")
         if self.base:
             # Accept a leading wildcard, because users copy the name from their DNS record.
-            name = valid_domain(ascii_domain(f"stack.{self.base.removeprefix(WILDCARD)}"))
+            name = validate_domain(ascii_domain(f"stack.{self.base.removeprefix(WILDCARD)}"))
             force_setattr(self, "base", name.removeprefix("stack."))
 
     @property
@@ -156,7 +156,7 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def directory(self) -> str:
         return self.acme_directory or LETS_ENCRYPT
 
-    def orders_like(self, other: DomainSettings) -> bool:
+    def has_same_acme_settings(self, other: DomainSettings) -> bool:
         """Return whether `other` differs only in settings that do not affect certificate orders."""
         return replace(self, trusted_proxies=other.trusted_proxies, api=other.api, base=other.base) == other
 

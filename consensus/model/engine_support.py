@@ -26,62 +26,62 @@ _possibly_lacking = attrgetter(*_OF_CONTAINER, *_OF_REPLICA, "network_mode", "sc
 def process_lacks(spec: WorkloadSpec) -> tuple[str, ...]:
     """Return the fields set in `spec` that prevent the process engine from running it."""
     # Fast path: most specs set none of these fields, and this runs for every replica placement.
-    return tuple(_lacking(spec)) if _needs_image(spec) or any(_possibly_lacking(spec)) else ()
+    return tuple(_iter_unsupported_fields(spec)) if _needs_image(spec) or any(_possibly_lacking(spec)) else ()
 
 
 def list_ignored_by_process_engine(spec: WorkloadSpec) -> tuple[str, ...]:
     """Return the fields set in `spec` that the process engine ignores, while still running the containers."""
-    return tuple(_without_effect(spec))
+    return tuple(_iter_ignored_fields(spec))
 
 
-def explain_process_image(spec: WorkloadSpec) -> str:
+def explain_unsupported_image(spec: WorkloadSpec) -> str:
     """Return why the process engine cannot run an image of `spec`; "" if it can run all of them."""
     containers: tuple[WorkloadSpec | SideContainer, ...] = (spec, *spec.init_containers, *spec.sidecars)
     image = next((each.image for each in containers if _needs_image(each)), None)
     return "" if image is None else f"{CANNOT_RUN_IMAGE} {image}, and no node has Docker or Podman"
 
 
-def is_builtin(image: str) -> bool:
+def is_builtin_image(image: str) -> bool:
     """Return whether `image` is `hivemind/whoami`, with or without a tag, a digest or the prefix `docker.io/`."""
     return image.removeprefix("docker.io/").partition(":")[0].partition("@")[0] == WHOAMI_IMAGE
 
 
 def _needs_image(container: WorkloadSpec | SideContainer) -> bool:
     """Return whether the container runs its image's own program. The process engine runs only host programs."""
-    return not (container.command or container.args or container.entrypoint or is_builtin(container.image))
+    return not (container.command or container.args or container.entrypoint or is_builtin_image(container.image))
 
 
-def _without_effect(spec: WorkloadSpec) -> Iterator[str]:
-    yield from _without_effect_of(spec)
+def _iter_ignored_fields(spec: WorkloadSpec) -> Iterator[str]:
+    yield from _iter_ignored_container_fields(spec)
     yield from (f"volumes[{i}].read_only" for i, mount in enumerate(spec.volumes) if mount.read_only)
     if spec.networks:
         yield "networks"
     for kind in ("init_containers", "sidecars"):
         for i, container in enumerate(getattr(spec, kind)):
-            yield from (f"{kind}[{i}].{name}" for name in _without_effect_of(container))
+            yield from (f"{kind}[{i}].{name}" for name in _iter_ignored_container_fields(container))
 
 
-def _without_effect_of(container: WorkloadSpec | SideContainer) -> Iterator[str]:
+def _iter_ignored_container_fields(container: WorkloadSpec | SideContainer) -> Iterator[str]:
     values = {name: getattr(container, name) for name in _WITHOUT_EFFECT}
     yield from (name for name, value in values.items() if value is not None and value is not False)
     yield from (f"binds[{i}].read_only" for i, mount in enumerate(container.binds) if mount.read_only)
     for i, scratch in enumerate(container.scratch):
         yield from (f"scratch[{i}].{name}" for name in scratch.list_permission_fields())
-    if container.args and not (container.command or container.entrypoint) and is_builtin(container.image):
+    if container.args and not (container.command or container.entrypoint) and is_builtin_image(container.image):
         yield "args"
 
 
-def _lacking(spec: WorkloadSpec) -> Iterator[str]:
-    yield from _lacking_of(spec)
+def _iter_unsupported_fields(spec: WorkloadSpec) -> Iterator[str]:
+    yield from _iter_unsupported_of_container(spec)
     yield from (name for name in _OF_REPLICA if getattr(spec, name))
     if spec.network_mode == "none":
         yield "network_mode none"
     for kind in ("init_containers", "sidecars"):
         for i, container in enumerate(getattr(spec, kind)):
-            yield from (f"{kind}[{i}].{name}" for name in _lacking_of(container))
+            yield from (f"{kind}[{i}].{name}" for name in _iter_unsupported_of_container(container))
 
 
-def _lacking_of(container: WorkloadSpec | SideContainer) -> Iterator[str]:
+def _iter_unsupported_of_container(container: WorkloadSpec | SideContainer) -> Iterator[str]:
     yield from (name for name in _OF_CONTAINER if getattr(container, name))
     yield from (f"scratch[{i}].size" for i, mount in enumerate(container.scratch) if mount.size is not None)
     if _needs_image(container):

@@ -71,7 +71,7 @@ class Allowance:
             for value in level:
                 if isinstance(value, str | bytes):
                     self.spend(size=len(value))
-                elif children := list(_children(value)):
+                elif children := list(_get_child_values(value)):
                     keys = value if isinstance(value, Mapping) else ()
                     self.spend(size=sum(len(key) for key in keys if isinstance(key, str)), values=len(children))
                     inner += children
@@ -83,7 +83,7 @@ _document: ContextVar[Allowance | None] = ContextVar("document_allowance", defau
 
 
 @contextmanager
-def limit_request() -> Iterator[None]:
+def limit_request_expansion() -> Iterator[None]:
     """Apply one shared request budget to all allowances in this task, and in the tasks and threads it starts."""
     budget = Allowance("all documents of the request", max_bytes=MAX_REQUEST_BYTES, max_values=MAX_REQUEST_VALUES)
     token = _request.set(budget)
@@ -94,7 +94,7 @@ def limit_request() -> Iterator[None]:
 
 
 @contextmanager
-def limit_document(growth: str) -> Iterator[None]:
+def limit_document_expansion(growth: str) -> Iterator[None]:
     """Set the allowance that `get_allowance` and `spend` use within a block or a synchronous function.
 
     Raises TooLarge if the allowance is exceeded.
@@ -110,7 +110,7 @@ def limit_document(growth: str) -> Iterator[None]:
 
 
 def get_allowance(growth: str = "aliases") -> Allowance:
-    """Return the allowance of the enclosing `limit_document`, or else a new one."""
+    """Return the allowance of the enclosing `limit_document_expansion`, or else a new one."""
     return _document.get() or Allowance(growth)
 
 
@@ -128,7 +128,7 @@ def check_depth(depth: int) -> None:
 def check_nesting(tree: Any) -> None:
     """Raise TooLarge if decoded JSON is nested so deeply that walking it could overflow the stack."""
     level, depth = [tree], 0
-    while level := [child for value in level for child in _children(value) if isinstance(child, _NESTED)]:
+    while level := [child for value in level for child in _get_child_values(value) if isinstance(child, _NESTED)]:
         depth += 1
         check_depth(depth)
 
@@ -136,7 +136,7 @@ def check_nesting(tree: Any) -> None:
 _NESTED = (dict, list, tuple, Struct)
 
 
-def _children(value: Any) -> Iterable[Any]:
+def _get_child_values(value: Any) -> Iterable[Any]:
     if isinstance(value, dict):
         return value.values()
     if isinstance(value, list | tuple):

@@ -58,7 +58,7 @@ class AuthServer(Struct, frozen=True, kw_only=True):
         return self.port not in (None, self._usual_port) or (self.scheme == "http" and self.host.count(".") == 1)
 
     @property
-    def caveat(self) -> str:
+    def external_server_warning(self) -> str:
         """A warning for configuration imported from other proxies, whose auth server may be outside the cluster.
 
         It is "" if the server is certainly in the cluster.

@@ -25,7 +25,7 @@ _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")
 _HEADER_VALUE = re.compile(r"[\t -~]*")
 
 
-def status_ranges(value: int | str) -> list[tuple[int, int]]:
+def parse_status_ranges(value: int | str) -> list[tuple[int, int]]:
     """Parse HTTP statuses such as ``204``, ``200-399`` or ``200,301-302`` into inclusive ranges.
 
     Raises:
@@ -135,7 +135,7 @@ class HealthCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
             if probe is not None and probe.port is None and not has_tcp_port:
                 yield f"{name}.port", NO_PORT
         if self.http is not None:
-            yield from http_problems(self.http)
+            yield from find_http_probe_problems(self.http)
         yield from duration_problems(self, ("interval", "timeout", "start_period"), positive=("interval", "timeout"))
 
 
@@ -160,13 +160,13 @@ class LifecycleAction(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.http is not None:
             if self.http.port is None and not has_tcp_port:
                 yield "http.port", NO_PORT
-            yield from http_problems(self.http)
+            yield from find_http_probe_problems(self.http)
         yield from duration_problems(self, ("timeout",), positive=("timeout",))
 
 
-def http_problems(probe: HttpProbe) -> Iterator[tuple[str, str]]:
+def find_http_probe_problems(probe: HttpProbe) -> Iterator[tuple[str, str]]:
     try:
-        status_ranges(probe.status)
+        parse_status_ranges(probe.status)
     except ValueError as error:
         yield "http.status", str(error)
     for name, value in probe.headers.items():

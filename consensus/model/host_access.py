@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.container_values import capability
+from consensus.model.container_values import normalize_capability
 from consensus.model.engine_support import PROCESS
 from consensus.model.node import Node
 from consensus.model.workload import WorkloadSpec
@@ -36,31 +36,31 @@ _RESTRICTIONS = ("no-new-privileges",)
 
 def host_access(spec: WorkloadSpec) -> dict[str, Any]:
     """Return the settings of a valid `spec` that grant host access, by field path. Empty if there are none."""
-    return {path: value for path, value in _settings(spec) if value}
+    return {path: value for path, value in _iter_host_settings(spec) if value}
 
 
-def _settings(spec: WorkloadSpec) -> Iterator[tuple[str, Any]]:
+def _iter_host_settings(spec: WorkloadSpec) -> Iterator[tuple[str, Any]]:
     for name in ("network_mode", "pid", "ipc"):
         yield name, getattr(spec, name) == "host"
     for prefix, container in spec.containers:
-        yield from ((f"{prefix}{name}", value) for name, value in _of_container(container))
+        yield from ((f"{prefix}{name}", value) for name, value in _iter_container_host_settings(container))
 
 
-def _of_container(container: ContainerSettings) -> Iterator[tuple[str, Any]]:
+def _iter_container_host_settings(container: ContainerSettings) -> Iterator[tuple[str, Any]]:
     yield "binds", container.binds
     yield "privileged", container.privileged
     yield "devices", container.devices
     yield "gpus", container.gpus
     yield "cap_add", added_capabilities(container.cap_add)
-    yield "security_opt", loosening_options(container.security_opt)
+    yield "security_opt", list_unsafe_security_options(container.security_opt)
 
 
 def added_capabilities(names: Iterable[str]) -> list[str]:
     """Return the capabilities among `names` that containers do not have by default."""
-    return sorted({capability(name) for name in names} - _DEFAULT_CAPABILITIES)
+    return sorted({normalize_capability(name) for name in names} - _DEFAULT_CAPABILITIES)
 
 
-def loosening_options(options: Iterable[str]) -> list[str]:
+def list_unsafe_security_options(options: Iterable[str]) -> list[str]:
     """Return the security options that can give a container additional privileges."""
     return [option for option in options if not option.startswith(_RESTRICTIONS)]
 
@@ -69,7 +69,7 @@ def is_delegated(spec: WorkloadSpec) -> bool:
     return spec.labels.get(DELEGATED_LABEL) == "true"
 
 
-def is_open_to_roles(node: Node, namespace: str) -> bool:
+def accepts_namespace_users(node: Node, namespace: str) -> bool:
     """Return whether the node may run workloads in `namespace` from users with namespace-scoped permissions."""
     return node.facts.engine != PROCESS or trusts(node, namespace)
 

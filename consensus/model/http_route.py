@@ -14,12 +14,12 @@ from msgspec.structs import force_setattr, replace
 from consensus.model.forward_auth import ForwardAuth
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
-from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, parse_problems
+from consensus.model.quantity import Duration, Memory, catch_parse_problems, duration_problems, duration_s, memory_bytes
 from consensus.model.rate_limit import RateLimit
 from consensus.model.route_headers import Cors, RouteHeaders
 from consensus.model.route_login import RouteLogin
 from consensus.model.route_patterns import REDIRECT_STATUSES, PathRewrite, PatternRedirect
-from consensus.model.urls import range_problems
+from consensus.model.urls import find_cidr_problems
 
 AUTO = "auto"
 OFF = "off"
@@ -158,7 +158,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return self.domain, self.path, self.exact
 
     @property
-    def stripped(self) -> str:
+    def stripped_prefix(self) -> str:
         """The path prefix that is removed before a request is forwarded, or "" if there is none."""
         return self.path if self.strip_path and self.path != "/" else self.strip_prefix
 
@@ -206,19 +206,19 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
-        yield from parse_problems("domain", valid_domain, self.domain)
+        yield from catch_parse_problems("domain", validate_domain, self.domain)
         yield from self.path_problems()
-        yield from parse_problems("max_body", lambda _: self.max_body_bytes, self.max_body)
+        yield from catch_parse_problems("max_body", lambda _: self.max_body_bytes, self.max_body)
         unread = list(duration_problems(self, ("timeout",), positive=("timeout",)))
         yield from unread
         if not unread and self.timeout_s > MAX_TIMEOUT_S:
             yield "timeout", f"expected at most {MAX_TIMEOUT_S}s, which is nearly 25 days, got {self.timeout}"
-        unread = list(parse_problems("hold_timeout", duration_s, self.hold_timeout))
+        unread = list(catch_parse_problems("hold_timeout", duration_s, self.hold_timeout))
         yield from unread
         if not unread and self.hold_timeout_s > _MAX_HOLD_S:
             yield "hold_timeout", f"expected at most {_MAX_HOLD_S}s, got {self.hold_timeout}"
         for i, each in enumerate(self.allow_from):
-            yield from range_problems(f"allow_from[{i}]", each, strict=False)
+            yield from find_cidr_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:
             yield from self._redirect_problems(self.redirection)
         if self.strip_prefix and self.strip_path:
@@ -226,7 +226,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         elif self.strip_prefix and not f"{self.path}/".startswith(f"{self.strip_prefix}/"):
             yield "strip_prefix", f"expected the first segments of {self.path}, got {self.strip_prefix!r}"
         if self.hsts is not None:
-            yield from parse_problems("hsts", duration_s, self.hsts)
+            yield from catch_parse_problems("hsts", duration_s, self.hsts)
         if self.probe not in ("", OFF) and not (_PATH.fullmatch(self.probe) and self.has(self.probe)):
             example = self.path if self.exact else f"{self.path.rstrip('/')}/health"
             yield "probe", f"expected off, or a path of this route such as {example}, got {self.probe!r}"
@@ -291,7 +291,7 @@ def ascii_domain(text: str) -> str:
     return ".".join(label if label.isascii() else f"xn--{label.encode('punycode').decode()}" for label in labels)
 
 
-def valid_domain(text: str) -> str:
+def validate_domain(text: str) -> str:
     """Return `text` if it is a valid domain or wildcard domain. Otherwise raise ValueError."""
     if not _DOMAIN.fullmatch(text) or len(text) > 253:
         example = "shop.example.com or *.example.com"

@@ -47,7 +47,7 @@ def images_without_digest(strategy: Strategy | None) -> list[str]:
     return [one.image for one in _list_variants_and_hooks(strategy) if one.image is not None and lacks_digest(one)]
 
 
-def named_images(strategy: Strategy | None) -> list[str]:
+def list_strategy_images(strategy: Strategy | None) -> list[str]:
     """Return the images of the strategy's variants and hooks, pinned to digests where known."""
     return [pinned(one.image, one.image_digest) for one in _list_variants_and_hooks(strategy) if one.image is not None]
 
@@ -58,13 +58,13 @@ def images_of(spec: AppSpec | JobSpec) -> Iterator[str]:
     for side in spec.side_containers:
         yield pinned(side.image, side.image_digest)
     if isinstance(spec, AppSpec):
-        yield from named_images(spec.update_strategy)
+        yield from list_strategy_images(spec.update_strategy)
 
 
 def _list_variants_and_hooks(strategy: Strategy | None) -> list[Variant | Hook]:
     named: list[Variant | Hook] = list(strategy.variants) if isinstance(strategy, ABTesting) else []
     if strategy is not None and strategy.hooks is not None:
-        named += _hooks(strategy.hooks).values()
+        named += _map_hooks_by_name(strategy.hooks).values()
     return named
 
 
@@ -72,12 +72,12 @@ def with_digests(strategy: Strategy, resolved: Mapping[str, ImageFound]) -> Stra
     """Return `strategy` with its images' digests and architectures filled in from `resolved`."""
     hooks = strategy.hooks
     if hooks is not None:
-        known = {name: with_digest(hook, resolved) for name, hook in _hooks(hooks).items()}
+        known = {name: with_digest(hook, resolved) for name, hook in _map_hooks_by_name(hooks).items()}
         strategy = replace(strategy, hooks=replace(hooks, **known))
     if isinstance(strategy, ABTesting):
         strategy = replace(strategy, variants=[with_digest(variant, resolved) for variant in strategy.variants])
     return strategy
 
 
-def _hooks(hooks: Hooks) -> dict[str, Hook]:
+def _map_hooks_by_name(hooks: Hooks) -> dict[str, Hook]:
     return {name: hook for name in Hooks.__struct_fields__ if (hook := hooks.named(name)) is not None}

@@ -94,7 +94,7 @@ class ImageScan(Struct, frozen=True, kw_only=True, omit_defaults=True):
         data_updated_at_s: when the vulnerability database was last updated.
         system: the image's Linux distribution, such as ``debian 12.1``; "" if there is none.
         packages: how many packages the scanner recognised.
-        packed: the compressed findings; see `pack`.
+        packed: the compressed findings; see `compress_findings`.
         later: the ids of findings that were not reported for this image with an earlier vulnerability database.
         unidentified: the Java archives that the scanner could not identify; None if there are none.
     """
@@ -126,7 +126,7 @@ def summarize_unidentified(names: Sequence[str], *, looked_up: bool) -> Unidenti
     return UnidentifiedArchives(count=len(names), examples=examples, looked_up=looked_up) if names else None
 
 
-def describe_gaps(scan: ImageScan) -> list[str]:
+def describe_coverage_gaps(scan: ImageScan) -> list[str]:
     """Return messages that describe what the scan could not cover.
 
     These caveats are shown wherever an image is reported as compliant.
@@ -149,7 +149,7 @@ def registry_of(image: str, digest: str = "") -> str:
     return _REGISTRY_ALIASES.get(host, host)
 
 
-def findings_of(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:
+def merge_into_findings(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:
     """Return one finding per vulnerability, even if the vulnerability affects several packages."""
     found: dict[str, Finding] = {}
     for one in vulnerabilities:
@@ -158,7 +158,7 @@ def findings_of(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:
     return sorted(found.values())
 
 
-def pack(findings: Iterable[Finding]) -> bytes:
+def compress_findings(findings: Iterable[Finding]) -> bytes:
     """Serialize and compress findings for storage.
 
     Images with compilers have thousands of findings, mostly in kernel headers. Compression shrinks them from 60 KB to

@@ -46,7 +46,7 @@ class Isolation(Struct, frozen=True):
             return not self.confined
         return not self.joins.isdisjoint(other.admits)
 
-    def of_tenant(self, tenant: str) -> Isolation:
+    def confine_to_tenant(self, tenant: str) -> Isolation:
         """Return this policy restricted to connections between containers of `tenant`."""
         everyone = f"{tenant}:"
 
@@ -57,14 +57,14 @@ class Isolation(Struct, frozen=True):
         admits = frozenset((everyone,)) if self.admits is None else own(self.admits)
         return Isolation(own(self.joins) | {everyone}, admits, self.internal, confined=True)
 
-    def of_clone(self, namespace: str, *, outbound: bool) -> Isolation:
+    def confine_to_clone(self, namespace: str, *, outbound: bool) -> Isolation:
         """Return this policy restricted to the containers of one namespace that was cloned from another.
 
         A clone holds copies of production credentials, so it must not be able to reach production. Unless `outbound` is
         set, the container is also internal and sealed.
         """
         # Tenant ids contain no slash, so this cannot collide with a real tenant.
-        own = self.of_tenant(f"clone/{namespace}")
+        own = self.confine_to_tenant(f"clone/{namespace}")
         return own if outbound else replace(own, internal=True, sealed=True)
 
     def as_internal(self) -> Isolation:

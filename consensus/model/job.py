@@ -10,7 +10,7 @@ from msgspec.structs import fields, replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency, dependency_problems
-from consensus.model.quantity import Duration, duration_s, parse_problems
+from consensus.model.quantity import Duration, catch_parse_problems, duration_s
 from consensus.model.run import RunPolicy
 from consensus.model.schedule import schedule_problems
 from consensus.model.workload import WorkloadSpec
@@ -95,7 +95,7 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield name, "expected none: a job gets no requests and is not checked"
         for name in ("starting_deadline", "retry_delay", "timeout"):
             if (value := getattr(self, name)) is not None:
-                yield from parse_problems(name, duration_s, value)
+                yield from catch_parse_problems(name, duration_s, value)
         if self.timeout in (0, 0.0):
             yield "timeout", "expected more than 0 seconds"
         for where, container in self.containers:

@@ -31,7 +31,7 @@ class JoinToken(Struct, frozen=True, kw_only=True, omit_defaults=True):
     used_by: dict[str, float] = {}
     key_id: str = ""
 
-    def problem_for(self, node_id: str, now_s: float) -> str | None:
+    def explain_refusal(self, node_id: str, now_s: float) -> str | None:
         """Return the reason why the node cannot join with this token now, or None if it can."""
         if self.expires_at_s is not None and self.expires_at_s <= now_s:
             return "the join token has expired"

@@ -48,7 +48,7 @@ def _read_closed_ports(message: str) -> TaskFinding:
     return TaskFinding(FindingKind.WRONG_PORT if listens_elsewhere else FindingKind.CLOSED_PORT, ports, listening)
 
 
-def read_wait(message: str) -> Wait | None:
+def parse_wait_reason(message: str) -> Wait | None:
     """Parse the reason why a task is waiting from a message written before feature level 3.
 
     Returns None if the message does not describe a wait. The app names of `AwaitsApps` are left empty, because no

@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.namespace import Name
-from consensus.model.quantity import Duration, duration_s, parse_problems
+from consensus.model.quantity import Duration, catch_parse_problems, duration_s
 from consensus.model.tenant import TenantRole
 from consensus.model.urls import url_problems
 
@@ -106,7 +106,7 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             if mapping.role != "viewer" and not mapping.tenant:
                 yield f"mappings[{i}].role", "expected only with a tenant; a group has its own roles"
         for name, longest_s in (("session_lifetime", 86400), ("offline_lifetime", _MAX_LIFETIME_S)):
-            if wrong := list(parse_problems(name, duration_s, getattr(self, name))):
+            if wrong := list(catch_parse_problems(name, duration_s, getattr(self, name))):
                 yield from wrong
             elif not _MIN_LIFETIME_S <= duration_s(getattr(self, name)) <= longest_s:
                 yield name, f"expected a duration from 1m to {longest_s // 86400}d"

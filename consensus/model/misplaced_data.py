@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.data_paths import is_within, list_mounts, list_words
+from consensus.model.data_paths import is_within, list_command_words, list_writable_mounts
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import PREFIX, REFERENCE, expand
 from consensus.model.side_container import SideContainer
@@ -47,16 +47,16 @@ class MisplacedDirectory(Struct, frozen=True, kw_only=True):
 
 def has_secret_in_data_directory(spec: AppSpec) -> bool:
     """Return whether the data directory of the app or of a sidecar contains a secret reference."""
-    return any(_list_directories(spec)) or any(any(_list_directories(side)) for side in spec.sidecars)
+    return any(_list_secret_data_paths(spec)) or any(any(_list_secret_data_paths(side)) for side in spec.sidecars)
 
 
-def find_misplaced(container: AppSpec | SideContainer, read: ReadSecret) -> MisplacedDirectory | None:
+def find_misplaced_directory(container: AppSpec | SideContainer, read: ReadSecret) -> MisplacedDirectory | None:
     """Return the data directory that the current secret values place outside the volumes, or None.
 
     A directory is reported only if other secret values would place it inside a volume.
     """
-    mounts = [path for path, _ in list_mounts(container)]
-    for text, is_postgres in _list_directories(container):
+    mounts = [path for path, _ in list_writable_mounts(container)]
+    for text, is_postgres in _list_secret_data_paths(container):
         names = REFERENCE.findall(text)
         used = (each for each in container.secrets if each.env in names)
         path = expand(text, {each.env or "": read(each).decode(errors="replace") for each in used})
@@ -65,7 +65,7 @@ def find_misplaced(container: AppSpec | SideContainer, read: ReadSecret) -> Misp
     return None
 
 
-def move_back(container: C, found: MisplacedDirectory) -> C:
+def restore_original_path(container: C, found: MisplacedDirectory) -> C:
     """Return the container spec with the misplaced path replaced by the original path."""
 
     def repair(words: list[str] | None) -> list[str] | None:
@@ -76,11 +76,11 @@ def move_back(container: C, found: MisplacedDirectory) -> C:
     return replace(container, env=env, **commands)
 
 
-def _list_directories(container: AppSpec | SideContainer) -> Iterator[tuple[str, bool]]:
+def _list_secret_data_paths(container: AppSpec | SideContainer) -> Iterator[tuple[str, bool]]:
     """Yield (path, is_postgres) for each data directory that contains a secret reference."""
     if PREFIX in (text := container.env.get("PGDATA", "")):
         yield text, True
-    if PREFIX in (line := " ".join(list_words(container))):
+    if PREFIX in (line := " ".join(list_command_words(container))):
         for option, value in pairwise(_WORD.findall(line)):
             if option in _OPTIONS and PREFIX in value:
                 yield value, _OPTIONS[option]

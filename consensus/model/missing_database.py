@@ -25,7 +25,7 @@ _NO_TLS = re.compile("server does not support SSL|SSL is not enabled on the serv
 """The error messages of libpq and node-postgres, Go's pq, and asyncpg."""
 
 
-def list_logged_variables(lines: Sequence[str]) -> list[str]:
+def infer_missing_url_variables(lines: Sequence[str]) -> list[str]:
     """Return the database URL variables that seem to be missing, judging by a container's last log lines."""
 
     def is_symptom(line: str, variable: str) -> bool:
@@ -40,7 +40,7 @@ def list_logged_variables(lines: Sequence[str]) -> list[str]:
     return [variable for variable in URL_ENGINES if any(is_symptom(line, variable) for line in lines)]
 
 
-def advise_plain_connection(service: str, lines: Sequence[str]) -> str:
+def advise_disabling_tls(service: str, lines: Sequence[str]) -> str:
     """Return advice if the log shows that the service requires TLS from its database, otherwise "".
 
     Databases created by `hivemind database add` do not offer TLS.
@@ -52,7 +52,7 @@ def advise_plain_connection(service: str, lines: Sequence[str]) -> str:
     return advice if any(map(_NO_TLS.search, lines)) else ""
 
 
-def advise_database(stack: str, variable: str) -> str:
+def advise_adding_database(stack: str, variable: str) -> str:
     """Return advice on how to give a stack the database URL `variable`, which is a key of `URL_ENGINES`."""
     if (engine := URL_ENGINES[variable]) == "mongo":
         return f"`hivemind env set -n {stack} --secret {variable}` saves the URL of your MongoDB server"

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import Name, Reference, short
-from consensus.model.quantity import Memory, memory_bytes, parse_problems
+from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume_group import PolicyRequest
 
 AbsolutePath = Annotated[str, Meta(pattern=r"^/", max_length=4096)]
@@ -46,7 +46,7 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     no_copy: bool = False
     policy: PolicyRequest | None = None
 
-    def of_slot(self, slot: int) -> VolumeMount:
+    def resolve_for_replica(self, slot: int) -> VolumeMount:
         """Return the mount for replica number `slot`, with a per-replica volume resolved to its actual name.
 
         A per-replica volume allows a single writer unless `shared` is set.
@@ -151,7 +151,7 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return self.version or self.pinned
 
     @property
-    def is_fixed(self) -> bool:
+    def has_fixed_version(self) -> bool:
         """Whether the user pinned `version` explicitly, so that newer versions are ignored."""
         return self.version is not None and not self.skipped
 
@@ -228,7 +228,7 @@ def mount_problems(container: HasMounts) -> Iterator[tuple[str, str]]:
                 yield f"data_directories[{i}].empty[{j}]", f"expected a relative path without '..', got {path!r}"
     for i, scratch in enumerate(container.scratch):
         if scratch.size is not None:
-            yield from parse_problems(f"scratch[{i}].size", memory_bytes, scratch.size)
+            yield from catch_parse_problems(f"scratch[{i}].size", memory_bytes, scratch.size)
             if not scratch.memory:
                 yield f"scratch[{i}].size", "expected memory: true, too: a directory on disk has no limit"
         if not scratch.memory or scratch.name is not None:
@@ -252,7 +252,7 @@ def _volume_problems(where: str, mount: VolumeMount) -> Iterator[tuple[str, str]
         )
 
 
-def sharing_problems(containers: Iterable[tuple[str, HasMounts]]) -> Iterator[tuple[str, str]]:
+def find_shared_scratch_problems(containers: Iterable[tuple[str, HasMounts]]) -> Iterator[tuple[str, str]]:
     """Yield an error for each shared scratch directory that a replica's containers configure differently.
 
     `containers` holds pairs of a field path prefix, such as ``sidecars[0].``, and a container.

@@ -46,7 +46,7 @@ def short(reference: str) -> str:
     return reference.rpartition("/")[2]
 
 
-def name_from(text: str) -> str:
+def make_valid_name(text: str) -> str:
     """Convert arbitrary text to a valid name.
 
     If the text has to be changed, a hash is appended so that similar texts get different names.

@@ -135,11 +135,11 @@ def _range6_problem(text: str, taken: Iterable[str]) -> str | None:
 def in_ranges(ranges: Iterable[str], address: str) -> bool:
     """Return whether `address` is in any of `ranges`."""
     parsed = ipaddress.ip_address(address)
-    return any(parsed in _range(each) for each in ranges)
+    return any(parsed in _parse_range(each) for each in ranges)
 
 
 @lru_cache(maxsize=256)
-def _range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+def _parse_range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
     return ipaddress.ip_network(text)
 
 

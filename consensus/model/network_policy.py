@@ -16,7 +16,7 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from consensus.model.namespace import NAME_PATTERN, Name
-from consensus.model.urls import range_problems
+from consensus.model.urls import find_cidr_problems
 from consensus.model.workload import PortNumber
 
 Direction = Literal["ingress", "egress"]
@@ -231,4 +231,4 @@ def _rule_problems(path: str, ports: list[PortRange], peers: Mapping[str, list[P
             elif peer.selector is not None:
                 yield from peer.selector.problems(f"{where}.selector")
             elif peer.ip_block is not None:
-                yield from range_problems(f"{where}.ip_block", peer.ip_block, strict=True)
+                yield from find_cidr_problems(f"{where}.ip_block", peer.ip_block, strict=True)

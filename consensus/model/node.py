@@ -40,7 +40,7 @@ class ConditionKind(enum.StrEnum):
     """The node is not receiving the Raft log. The leader sets this condition; the node itself reports all others."""
 
     @property
-    def stops_work(self) -> bool:
+    def blocks_container_starts(self) -> bool:
         """Whether this condition prevents the node from starting containers."""
         return self in (ConditionKind.ENGINE_UNAVAILABLE, ConditionKind.DISK_FULL, ConditionKind.UNREACHABLE)
 
@@ -161,7 +161,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     devices: dict[str, tuple[str, ...]] = field(default_factory=dict)
     holdings: dict[str, Holding] = field(default_factory=dict)
 
-    def has_path(self, path: str, *, unless_known: bool) -> bool:
+    def has_host_path(self, path: str, *, unless_known: bool) -> bool:
         """Return whether a host path exists on the node.
 
         If the node has not checked the path yet, return `unless_known`, or True if the node already tracks the maximum
@@ -180,7 +180,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.labels.get(TENANT_LABEL) or self.facts.labels.get(TENANT_LABEL)
 
     def belongs_to(self, tenant: str | None) -> bool:
-        """Return whether the node is dedicated to `tenant`; see `State.find_node_tenant`.
+        """Return whether the node is dedicated to `tenant`; see `State.find_required_tenant_label`.
 
         A `tenant` of None matches every node, and "" matches the nodes that are not dedicated to a tenant.
         """
@@ -192,7 +192,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.subnet is not None and self.facts.overlay is not OverlayMode.OFF
 
     @property
-    def holds_tasks(self) -> bool:
+    def has_live_tasks(self) -> bool:
         """Whether the node's tasks are considered alive. Containers keep running while their daemon restarts."""
         return self.status in (NodeStatus.READY, NodeStatus.RESTARTING)
 
@@ -208,7 +208,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def obstacle(self) -> NodeCondition | None:
         """The first condition that prevents the node from starting containers, or None."""
-        return next((condition for condition in self.conditions if condition.kind.stops_work), None)
+        return next((condition for condition in self.conditions if condition.kind.blocks_container_starts), None)
 
     def condition(self, kind: ConditionKind) -> NodeCondition | None:
         return next((condition for condition in self.conditions if condition.kind is kind), None)

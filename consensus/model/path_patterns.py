@@ -38,7 +38,7 @@ class Pattern(Struct, frozen=True, dict=True):
     excludes: bool
 
     @cached_property
-    def _whole(self) -> re.Pattern[str]:
+    def _compiled_regex(self) -> re.Pattern[str]:
         """The regular expression for the whole pattern.
 
         It is compiled lazily, because API requests only validate patterns, and compiling takes far longer.
@@ -49,7 +49,7 @@ class Pattern(Struct, frozen=True, dict=True):
         """Return whether the pattern matches any of `places`: a path, followed by its parent directories."""
         # The regular expression backtracks over every way to split the path among the wildcards.
         if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
-            return any(map(self._whole.fullmatch, places))
+            return any(map(self._compiled_regex.fullmatch, places))
         return not _match_prefix_lengths(self.parts, places[0]).isdisjoint(map(len, places))
 
 

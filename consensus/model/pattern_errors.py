@@ -28,7 +28,7 @@ _PATTERN_DESCRIPTIONS = {
 }
 
 
-def reword_pattern(complaint: str) -> str:
+def reword_regex_error(complaint: str) -> str:
     """Return msgspec's error message with a known regex replaced by a plain description.
 
     Other messages are returned unchanged.

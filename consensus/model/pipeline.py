@@ -23,7 +23,7 @@ from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, Pipeline
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
-    inner_path_problems,
+    find_repo_path_problems,
     step_problems,
     variable_problems,
 )
@@ -146,7 +146,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         yield from self._repository_problems()
-        if not is_ref(self.branch):
+        if not is_valid_git_ref(self.branch):
             yield "branch", f"expected the name of a branch, got {self.branch!r}"
         unreadable = list(duration_problems(self, ("poll_interval",), positive=("poll_interval",)))
         yield from unreadable
@@ -198,8 +198,8 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             what = next(name for name, command in short_forms.items() if command)
             yield "build_config.docker_image", f"required with {what}, which runs in it"
         yield from variable_problems("build_config.build_args", build.build_args)
-        yield from inner_path_problems("build_config.dockerfile", build.dockerfile)
-        yield from inner_path_problems("test_config.reports_path", test.reports_path)
+        yield from find_repo_path_problems("build_config.dockerfile", build.dockerfile)
+        yield from find_repo_path_problems("test_config.reports_path", test.reports_path)
         if test.reports_path and not test.test_command:
             yield "test_config.test_command", "required with reports_path"
         yield from step_problems(self.steps, build.docker_image)
@@ -267,7 +267,7 @@ def _url_problems(name: str, text: str, schemes: tuple[str, ...]) -> Iterator[tu
         yield from url_problems(name, text, schemes)
 
 
-def is_ref(name: str) -> bool:
+def is_valid_git_ref(name: str) -> bool:
     """Return whether `name` is a valid branch or tag name, by the rules of git check-ref-format."""
     parts = name.split("/")
     return (

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.mounts import AbsolutePath, normalize_path
-from consensus.model.quantity import Memory, memory_bytes, parse_problems
+from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
 
 _RESERVED_PATHS = ("/workspace", "/dev", "/proc", "/sys", "/run/secrets")
 
@@ -38,4 +38,4 @@ class PipelineCache(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             elif path in taken:
                 yield f"paths[{i}]", f"{path} is named twice"
             taken.add(path)
-        yield from parse_problems("size", memory_bytes, self.size)
+        yield from catch_parse_problems("size", memory_bytes, self.size)

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct, field
 from consensus.model.container import env_problems
 from consensus.model.namespace import Name
 from consensus.model.pipeline_run import Commit
-from consensus.model.pipeline_step import inner_path_problems, variable_problems
+from consensus.model.pipeline_step import find_repo_path_problems, variable_problems
 from consensus.model.preview import PreviewSettings
 
 StackFormat = Literal["auto", "compose", "kubernetes", "helm", "dockerfile"]
@@ -53,7 +53,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field path, message) for each validation error that the type annotations cannot catch."""
-        yield from inner_path_problems("path", self.path)
+        yield from find_repo_path_problems("path", self.path)
         if not self.path.isprintable():
             yield "path", f"expected a path without control characters, got {self.path!r}"
         for i, name in enumerate(self.files):

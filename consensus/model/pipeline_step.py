@@ -73,7 +73,7 @@ class PipelineStep(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from image_problems("image", self.image)
         yield from variable_problems("env", self.env)
         yield from duration_problems(self, ("timeout",), positive=("timeout",))
-        yield from inner_path_problems("reports_path", self.reports_path)
+        yield from find_repo_path_problems("reports_path", self.reports_path)
         taken = dict.fromkeys(self.env, "env")
         for i, secret in enumerate(self.secrets):
             where = f"secrets[{i}]"
@@ -102,6 +102,6 @@ def variable_problems(where: str, variables: dict[str, str]) -> Iterator[tuple[s
             yield where, f"expected names of variables, got {name!r}"
 
 
-def inner_path_problems(where: str, path: str) -> Iterator[tuple[str, str]]:
+def find_repo_path_problems(where: str, path: str) -> Iterator[tuple[str, str]]:
     if path.startswith("/") or ".." in path.split("/") or "\0" in path:
         yield where, f"expected a path in the repository, got {path!r}"

@@ -9,7 +9,7 @@ _OPTION = re.compile(r"""(?:^|[\s"'])(?:-c[\s"']*|--)([A-Za-z][\w.-]*)=["']?([^\
 _ZERO = re.compile(r"[+-]?(0[xob])?0+(\.0*)?")
 
 
-def read_options(words: Iterable[str]) -> dict[str, str]:
+def parse_postgres_options(words: Iterable[str]) -> dict[str, str]:
     """Return the ``-c name=value`` and ``--name=value`` settings in a command line or shell script.
 
     Each value is cut off at its first space.
@@ -27,6 +27,6 @@ def is_zero(value: str) -> bool:
     return _ZERO.fullmatch(value.strip().lower()) is not None
 
 
-def forbids_slots(name: str, value: str) -> bool:
+def forbids_replication_slots(name: str, value: str) -> bool:
     """Return whether a server with this setting refuses to start while it has a replication slot."""
     return (name, value.lower()) == ("wal_level", "minimal") or (name == "max_replication_slots" and is_zero(value))

@@ -12,10 +12,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
-from consensus.model.http_route import WILDCARD, valid_domain
+from consensus.model.http_route import WILDCARD, validate_domain
 from consensus.model.namespace import Name
 from consensus.model.pipeline_step import variable_problems
-from consensus.model.quantity import Duration, duration_problems, parse_problems
+from consensus.model.quantity import Duration, catch_parse_problems, duration_problems
 from consensus.model.tenant import Quotas
 
 PREVIEW_LABEL = "hivemind.preview-of"
@@ -69,7 +69,7 @@ class PreviewSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         if self.domain.startswith(WILDCARD):
             yield "domain", f"expected a domain without the wildcard, got {self.domain!r}"
         else:
-            yield from parse_problems("domain", valid_domain, self.domain)
+            yield from catch_parse_problems("domain", validate_domain, self.domain)
         yield from duration_problems(self, ("lifetime",), positive=("lifetime",))
         yield from ((f"quotas.{name}", text) for name, text in self.quotas.problems())
         yield from variable_problems("variables", self.variables)
@@ -129,13 +129,13 @@ class PreviewLink(Struct, frozen=True, kw_only=True):
     url: str
 
 
-def name_preview(stack: str, number: int) -> str:
+def make_preview_id(stack: str, number: int) -> str:
     """Return the id of a preview, such as ``shop-pr-7``. The id is both a valid name and a valid DNS label."""
     suffix = f"-pr-{number}"
-    return make_label(stack, _MAX_LABEL_LENGTH - len(suffix)) + suffix
+    return make_dns_label(stack, _MAX_LABEL_LENGTH - len(suffix)) + suffix
 
 
-def make_label(text: str, longest: int = _MAX_LABEL_LENGTH) -> str:
+def make_dns_label(text: str, longest: int = _MAX_LABEL_LENGTH) -> str:
     """Convert `text` to a DNS label. If it has to be changed, a hash is appended to avoid collisions."""
     label = re.sub("[^a-z0-9]+", "-", text).strip("-")
     if label == text and len(label) <= longest:

@@ -34,7 +34,7 @@ class PublishedPort(Struct, frozen=True, order=True):
         return f"[{self.address}]:{number}" if ":" in self.address else f"{self.address}:{number}"
 
 
-def number_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
+def group_into_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
     """Group `numbers` into consecutive ranges, and return the (first, last) pairs in ascending order."""
     known = set(numbers)
     firsts = sorted(number for number in known if number - 1 not in known)
@@ -43,7 +43,7 @@ def number_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
 
 @lru_cache(maxsize=64)
 def check_host_address(text: str) -> None:
-    """Raise ValueError unless `text` is "" or an IP address that `canonical` can normalize unambiguously.
+    """Raise ValueError unless `text` is "" or an IP address that `normalize_host_address` can normalize unambiguously.
 
     Aliases such as ``::1%0`` and ``::ffff:127.0.0.1`` would pass the port conflict check, and then compete with the
     port's owner for the socket at ``::1`` or ``127.0.0.1``.
@@ -53,7 +53,7 @@ def check_host_address(text: str) -> None:
 
 
 @lru_cache(maxsize=64)
-def canonical(host_address: str | None) -> str:
+def normalize_host_address(host_address: str | None) -> str:
     """Return the canonical form of an IP address, or "" for all addresses (None, ``0.0.0.0`` or ``::``).
 
     Raises:

@@ -36,19 +36,19 @@ def memory_bytes(value: Memory) -> int:
     """
     match = _MEMORY.fullmatch(str(value).strip())
     if match is None:
-        raise ValueError(f"expected a size such as 256M or 1Gi, got {_shortened(value)}")
+        raise ValueError(f"expected a size such as 256M or 1Gi, got {_truncate_for_message(value)}")
     size = float(match[1]) * _MEMORY_FACTOR[match[2].upper()]
     if size > MAX_BYTES:
-        raise ValueError(f"expected at most {MAX_BYTES >> 40}T, got {_shortened(value)}")
+        raise ValueError(f"expected at most {MAX_BYTES >> 40}T, got {_truncate_for_message(value)}")
     return value if isinstance(value, int) else int(size)
 
 
-def is_count(text: str) -> bool:
+def is_unsigned_integer(text: str) -> bool:
     """Return whether `text` is an unsigned integer that fits in 64 bits. `int` rejects very long numbers."""
     return text.isdecimal() and len(text) <= _MAX_DIGITS
 
 
-def size_text(size_bytes: int) -> str:
+def format_size(size_bytes: int) -> str:
     """Format a size in the largest unit that fits, such as ``4 GiB``."""
     for unit, factor in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
         if size_bytes >= factor:
@@ -56,7 +56,7 @@ def size_text(size_bytes: int) -> str:
     return f"{size_bytes} bytes"
 
 
-def duration_text(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration in the largest unit that gives at least 2, rounded, such as ``31 minutes``."""
     for unit, factor_s in (("days", 86400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * factor_s:
@@ -71,25 +71,25 @@ def duration_s(value: Duration) -> float:
     Raises:
         ValueError: `value` is not a duration, is negative, or exceeds MAX_DURATION_S.
     """
-    seconds = _seconds(value) if isinstance(value, str) else value
+    seconds = _parse_duration_text(value) if isinstance(value, str) else value
     if seconds < 0:
-        raise ValueError(f"expected a duration such as 30s, got {_shortened(value)}")
+        raise ValueError(f"expected a duration such as 30s, got {_truncate_for_message(value)}")
     if seconds > MAX_DURATION_S:
-        raise ValueError(f"expected a hundred years at most, got {_shortened(value)}")
+        raise ValueError(f"expected a hundred years at most, got {_truncate_for_message(value)}")
     return float(seconds)
 
 
-def _seconds(value: str) -> float:
+def _parse_duration_text(value: str) -> float:
     text = value.strip()
     if re.fullmatch(r"\d+(\.\d+)?", text):
         return float(text)
     parts = _DURATION_PART.findall(text)
     if not parts or "".join(number + unit for number, unit in parts) != text:
-        raise ValueError(f"expected a duration such as 30s, 5m or 250ms, got {_shortened(value)}")
+        raise ValueError(f"expected a duration such as 30s, 5m or 250ms, got {_truncate_for_message(value)}")
     return sum(float(number) * _DURATION_FACTOR_S[unit] for number, unit in parts)
 
 
-def _shortened(value: object) -> str:
+def _truncate_for_message(value: object) -> str:
     return repr(value) if len(str(value)) <= 40 else f"{str(value)[:40]}…"
 
 
@@ -113,7 +113,7 @@ def duration_problems(
                 yield name, "expected more than 0 seconds"
 
 
-def parse_problems(path: str, parse: Callable[[Any], object], value: object) -> Iterator[tuple[str, str]]:
+def catch_parse_problems(path: str, parse: Callable[[Any], object], value: object) -> Iterator[tuple[str, str]]:
     """Yield (`path`, message) if `parse` raises ValueError for `value`."""
     try:
         parse(value)

@@ -288,7 +288,7 @@ def parse_point_time(wanted: str) -> datetime | None:
         raise NoSuchPoint(f"expected a recovery point's ID, or a time such as {example}, got {wanted!r:.80}") from None
 
 
-def find_time_limit(wanted: str | None) -> float | None:
+def parse_selector_cutoff(wanted: str | None) -> float | None:
     """Return the latest Unix time that a selector accepts, or None if the selector is an id.
 
     The default time zone is UTC.
@@ -308,10 +308,10 @@ def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> R
 
     The selector is an id, or a time that selects the newest complete point at or before it.
     """
-    if (limit_s := find_time_limit(wanted)) is None:
+    if (limit_s := parse_selector_cutoff(wanted)) is None:
         found = [each for each in newest_first if matches_id(each.id, wanted or "")]
         if len(found) > 1:
-            raise NoSuchPoint(f"{wanted!r} matches {len(found)} recovery points: {_list_ids(found)}")
+            raise NoSuchPoint(f"{wanted!r} matches {len(found)} recovery points: {_format_point_ids(found)}")
         if not found:
             raise NoSuchPoint(f"there is no recovery point {wanted!r:.80}")
         return found[0]
@@ -322,15 +322,17 @@ def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> R
         oldest = format_utc(math.floor(min(each.at_s for each in newest_first)))
         raise NoSuchPoint(f"there is no recovery point at or before {wanted}; the oldest is from {oldest}")
     if (point := next((each for each in found if each.complete), None)) is None:
-        raise NoSuchPoint(f"there are only incomplete recovery points; select one by its ID: {_list_ids(found)}")
+        raise NoSuchPoint(
+            f"there are only incomplete recovery points; select one by its ID: {_format_point_ids(found)}"
+        )
     return point
 
 
-def _list_ids(points: Sequence[RecoveryPoint]) -> str:
+def _format_point_ids(points: Sequence[RecoveryPoint]) -> str:
     return ", ".join(each.id for each in points[:_MAX_LISTED_POINTS])
 
 
-def select_retained(times_s: Sequence[float], keep: PointRetention) -> set[int]:
+def select_retained_indexes(times_s: Sequence[float], keep: PointRetention) -> set[int]:
     """Return the indexes of the entries to keep in a newest-first list of Unix times.
 
     The current time is not used, so neither a wrong clock nor a long pause can expire everything.
@@ -349,6 +351,6 @@ def list_expired(newest_first: Sequence[RecoveryPoint], keep: PointRetention) ->
     kept = {
         points[position].id
         for points in (newest_first, [each for each in newest_first if each.complete])
-        for position in select_retained([each.at_s for each in points], keep)
+        for position in select_retained_indexes([each.at_s for each in points], keep)
     }
     return [each for each in newest_first if each.id not in kept]

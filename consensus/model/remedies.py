@@ -4,16 +4,16 @@ from __future__ import annotations
 
 ADVICE = "`hivemind "
 """A failure reason that contains this text already suggests a command, and needs no further advice."""
-_FULL = "o space left on device"
+_DISK_FULL_TEXT = "o space left on device"
 """The message of ENOSPC without its first letter, which C programs capitalize and Go programs do not."""
 _IN_STACK = " (in a stack, use `hivemind set {app}` instead, or edit the compose file)"
 """A note for advice that suggests `app update`, whose changes the next deploy of a stack reverts."""
 CANNOT_RUN_IMAGE = "the process engine cannot run the image"
 _USE_DOCKER = "start a node with Docker or Podman (--runtime docker), or try hivemind/whoami as a web service"
-_STEPS = (
+_REMEDIES = (
     (CANNOT_RUN_IMAGE, _USE_DOCKER),
     (
-        _FULL,
+        _DISK_FULL_TEXT,
         "a volume or a disk is full: `hivemind volume ls{scope}` shows the size limits, and `hivemind node ls` full"
         " disks; `hivemind help disk-space` says how to free space",
     ),
@@ -61,12 +61,12 @@ def suggest_correction(reason: str) -> str:
 
 def suggest_remedy(app: str, reason: str, output: str) -> str:
     """Return advice for a container's failure `reason` and last log lines (`output`), or "" if there is none."""
-    return _find_remedy(app, _FULL if _FULL in output and ADVICE not in reason else reason)
+    return _find_remedy(app, _DISK_FULL_TEXT if _DISK_FULL_TEXT in output and ADVICE not in reason else reason)
 
 
 def _find_remedy(app: str, reason: str) -> str:
-    """Return the advice in `_STEPS` that matches `reason`; "" if none matches or the reason already has advice."""
+    """Return the advice in `_REMEDIES` that matches `reason`; "" if none matches or the reason already has advice."""
     if ADVICE in reason:
         return ""
     scope = "".join(app.partition(" ")[1:]) or (f" -n {app.partition('/')[0]}" if "/" in app else "")
-    return next((step for part, step in _STEPS if part in reason), "").format(app=app, scope=scope)
+    return next((step for part, step in _REMEDIES if part in reason), "").format(app=app, scope=scope)

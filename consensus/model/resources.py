@@ -7,7 +7,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import MAX_BYTES, Memory, memory_bytes, parse_problems
+from consensus.model.quantity import MAX_BYTES, Memory, catch_parse_problems, memory_bytes
 
 N = TypeVar("N", int, float)
 
@@ -29,7 +29,9 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         given = {name: getattr(self, name) for name in ("memory", "memory_limit") if getattr(self, name) is not None}
-        unread = [problem for name, value in given.items() for problem in parse_problems(name, memory_bytes, value)]
+        unread = [
+            problem for name, value in given.items() for problem in catch_parse_problems(name, memory_bytes, value)
+        ]
         yield from unread
         if not unread and self.memory_limit_bytes is not None:
             if self.memory_limit_bytes < self.memory_bytes:

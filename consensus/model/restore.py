@@ -101,11 +101,11 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_kept: bool = False
 
     @property
-    def awaits_excluded(self) -> bool:
+    def awaits_excluded_files(self) -> bool:
         return bool(self.keeps) and not self.has_kept
 
     @property
-    def awaits_load(self) -> bool:
+    def awaits_dump_load(self) -> bool:
         return self.source == "dump" and not self.is_loaded
 
 
@@ -207,13 +207,13 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.swapped_at_s is not None
 
     @property
-    def is_holding(self) -> bool:
+    def blocks_containers(self) -> bool:
         """Whether the restore currently prevents the stack's containers from running."""
         return self.lacks_data or self.status in (RestoreStatus.STOPPING, RestoreStatus.LOADING)
 
     @property
     def closes_domains(self) -> bool:
-        return self.is_holding or (self.status is RestoreStatus.STARTING and not self.opens_early)
+        return self.blocks_containers or (self.status is RestoreStatus.STARTING and not self.opens_early)
 
     @property
     def staged_volumes(self) -> list[VolumeRestore]:
@@ -231,7 +231,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def holds(self, name: str) -> bool:
         """Return whether the restore currently prevents this app or job from running. `name` has no namespace."""
         is_loading = self.status is RestoreStatus.LOADING and name in self.loaders
-        return self.is_holding and name not in self.spared and not is_loading
+        return self.blocks_containers and name not in self.spared and not is_loading
 
 
 def make_restore_id(stack: str, number: int) -> str:

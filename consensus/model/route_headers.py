@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.forward_auth import FRAMING_HEADERS
-from consensus.model.quantity import Duration, duration_s, parse_problems
+from consensus.model.quantity import Duration, catch_parse_problems, duration_s
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 _CONTROL = re.compile(r"[\0-\x1f\x7f]")
@@ -103,4 +103,4 @@ class Cors(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
         if sum(map(len, (*self.methods, *self.headers, *self.expose_headers))) > _MAX_BYTES:
             yield "headers", f"expected at most {_MAX_BYTES} bytes of methods and headers"
         if self.max_age is not None:
-            yield from parse_problems("max_age", duration_s, self.max_age)
+            yield from catch_parse_problems("max_age", duration_s, self.max_age)

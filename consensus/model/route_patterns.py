@@ -43,7 +43,7 @@ class PathRewrite(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
-        return _list_problems(self.pattern, self.to, _PATH_TEXT, "a path such as /new/$1")
+        return _find_replacement_problems(self.pattern, self.to, _PATH_TEXT, "a path such as /new/$1")
 
 
 class PatternRedirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -62,7 +62,9 @@ class PatternRedirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
-        yield from _list_problems(self.pattern, self.to, _URL_TEXT, "an address such as https://example.com/$1")
+        yield from _find_replacement_problems(
+            self.pattern, self.to, _URL_TEXT, "an address such as https://example.com/$1"
+        )
         if self.status not in REDIRECT_STATUSES:
             yield "status", f"expected 301, 302, 303, 307 or 308, got {self.status}"
 
@@ -87,7 +89,7 @@ def count_groups(pattern: str) -> int:
     return groups
 
 
-def _list_problems(pattern: str, to: str, text: re.Pattern[str], example: str) -> Iterator[tuple[str, str]]:
+def _find_replacement_problems(pattern: str, to: str, text: re.Pattern[str], example: str) -> Iterator[tuple[str, str]]:
     try:
         groups = count_groups(pattern)
     except ValueError as error:

@@ -78,7 +78,7 @@ class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
     finished_at_s: float | None = None
 
     @property
-    def ends_by_s(self) -> float:
+    def timeout_at_s(self) -> float:
         """The time at which the run times out. Time spent waiting for earlier runs does not count."""
         began_at_s = max(self.created_at_s, self.free_at_s)
         return float("inf") if self.policy.timeout_s is None else began_at_s + self.policy.timeout_s

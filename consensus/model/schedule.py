@@ -38,7 +38,7 @@ def _split_zone(schedule: str, time_zone: str) -> tuple[str, str]:
     return (schedule[found.end() :].strip(), found[1]) if found else (schedule.strip(), time_zone)
 
 
-def _read_period_s(line: str) -> int | None:
+def _parse_every_period_s(line: str) -> int | None:
     """Return the period of ``@every 1h30m`` in whole seconds, 0 if it is invalid, or None for other syntax."""
     if not line.startswith("@every"):
         return None
@@ -47,7 +47,7 @@ def _read_period_s(line: str) -> int | None:
     return 0 if _AMOUNT.sub("", text) or not 0 < period_s <= _MAX_PERIOD_S else max(1, int(period_s))
 
 
-def _convert_line(line: str) -> str:
+def _to_cronsim_syntax(line: str) -> str:
     return _NICKNAMES.get(line.lower()) or _TO_SUNDAY.sub(r"\1-7", line.replace("?", "*"))
 
 
@@ -85,11 +85,11 @@ def convert_kubernetes_steps(schedule: str) -> str:
 def schedule_problems(schedule: str, time_zone: str) -> Iterator[tuple[str, str]]:
     """Yield (field, message) for each error in a schedule and its time zone."""
     line, zone = _split_zone(schedule, time_zone)
-    period_s = _read_period_s(line)
+    period_s = _parse_every_period_s(line)
     if period_s == 0:
         yield "schedule", f"expected a duration with units after @every, such as @every 1h30m; got {schedule!r}"
     try:
-        if period_s is None and next(CronSim(_convert_line(line), _REFERENCE_DATE), None) is None:
+        if period_s is None and next(CronSim(_to_cronsim_syntax(line), _REFERENCE_DATE), None) is None:
             yield "schedule", f"expected a schedule that is due at some time, got {schedule!r}"
     except CronSimError as error:
         text = "expected minute hour day-of-month month day-of-week, such as */5 * * * *, or a nickname such as @daily"
@@ -108,9 +108,9 @@ def next_due_s(schedule: str, time_zone: str, after_s: float) -> float:
     ``@every`` periods are counted from the Unix epoch, so that neither a leader change nor an update shifts them.
     """
     line, zone = _split_zone(schedule, time_zone)
-    if period_s := _read_period_s(line):
+    if period_s := _parse_every_period_s(line):
         return (after_s // period_s + 1) * period_s
-    due = next(CronSim(_convert_line(line), _to_datetime(after_s, zone)), None)
+    due = next(CronSim(_to_cronsim_syntax(line), _to_datetime(after_s, zone)), None)
     return math.inf if due is None else due.timestamp()
 
 
@@ -120,8 +120,8 @@ def last_due_s(schedule: str, time_zone: str, after_s: float, until_s: float) ->
     if first_s > until_s:
         return None
     line, zone = _split_zone(schedule, time_zone)
-    if period_s := _read_period_s(line):
+    if period_s := _parse_every_period_s(line):
         return until_s // period_s * period_s
     # A backward search excludes its start, so it starts one second later.
-    last = next(CronSim(_convert_line(line), _to_datetime(int(until_s) + 1, zone), reverse=True), None)
+    last = next(CronSim(_to_cronsim_syntax(line), _to_datetime(int(until_s) + 1, zone), reverse=True), None)
     return first_s if last is None else max(first_s, last.timestamp())

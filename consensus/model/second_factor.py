@@ -60,7 +60,7 @@ class SecondFactor(Struct, frozen=True, kw_only=True, omit_defaults=True):
     kept_version: int = 0
 
 
-def compute_wait_s(wrong_codes: int) -> float:
+def compute_lockout_s(wrong_codes: int) -> float:
     """Return the lockout time after this many consecutive wrong codes."""
     if wrong_codes < GUESSES_BEFORE_LOCKOUT:
         return 0.0

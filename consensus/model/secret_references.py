@@ -58,12 +58,12 @@ def list_variables(text: str) -> list[str]:
     return [name.removeprefix(PREFIX) for name in dict.fromkeys(REFERENCE.findall(text))]
 
 
-def fill(text: str, values: Mapping[str, str]) -> str:
+def fill_in_secret_values(text: str, values: Mapping[str, str]) -> str:
     """Like `expand`, but with `values` keyed by variable name without the prefix. Raises TooLarge."""
     return expand(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
 
 
-def mask(message: str, values: Mapping[str, str]) -> str:
+def mask_secret_values(message: str, values: Mapping[str, str]) -> str:
     """Replace secret values in an error message with their references, ignoring case.
 
     This is needed because parsers quote the input that they reject.
@@ -84,7 +84,7 @@ def describe_exposure(variable: str) -> str:
     return f"shows the secret variable {variable} to all who may see the stack"
 
 
-def describe_build_argument(variable: str) -> str:
+def describe_build_arg_leak(variable: str) -> str:
     """Return the warning for a build argument that gets the value of a secret variable."""
     return (
         f"the value of the secret variable {variable} stays in the image's history; a build secret (`build.secrets` in"

@@ -73,12 +73,12 @@ class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return Severity.of(self.max_severity)
 
     @property
-    def blocked_from(self) -> Severity | None:
+    def min_blocked_severity(self) -> Severity | None:
         return None if self.block_on_severity.lower() == "none" else Severity.of(self.block_on_severity)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field path, message) for each validation error that the type annotations cannot catch."""
-        blocked = self.blocked_from
+        blocked = self.min_blocked_severity
         if blocked is not None and blocked <= self.worst_allowed:
             yield (
                 "block_on_severity",

@@ -120,16 +120,16 @@ class SettingDefinition(Struct, frozen=True):
 
 def kinds() -> Mapping[str, SettingDefinition]:
     """Return the definitions of all settings by key, in the order of the sections and their fields."""
-    return _KINDS
+    return _DEFINITIONS
 
 
-def section_of(settings: Mapping[str, Setting], section: type[T]) -> T:
+def read_settings_section(settings: Mapping[str, Setting], section: type[T]) -> T:
     """Return the effective settings of one section.
 
     Values that were stored by another version and are invalid in this one are ignored.
     """
     given: dict[str, Any] = {}
-    for kind in _KINDS.values():
+    for kind in _DEFINITIONS.values():
         if kind.section is section and (setting := settings.get(kind.key)) is not None:
             try:
                 given[kind.key.partition(".")[2]] = kind.parsed(setting.value)
@@ -143,7 +143,7 @@ def _format_redacted(value: Value) -> str:
     return repr(re.sub("//[^/]*@", "//…@", value) if isinstance(value, str) else value)
 
 
-def _expected(type_: inspect.Type) -> str:
+def _describe_valid_values(type_: inspect.Type) -> str:
     match type_:
         case inspect.BoolType():
             return "true or false"
@@ -158,7 +158,7 @@ def _expected(type_: inspect.Type) -> str:
     raise TypeError(f"a setting cannot be {type_!r}")
 
 
-def _kinds_of(name: str, section: type[Struct]) -> list[SettingDefinition]:
+def _build_section_definitions(name: str, section: type[Struct]) -> list[SettingDefinition]:
     info = inspect.type_info(section)
     assert isinstance(info, inspect.StructType)
     kinds = []
@@ -171,7 +171,7 @@ def _kinds_of(name: str, section: type[Struct]) -> list[SettingDefinition]:
                 f"{name}.{field.name}",
                 section,
                 field.default,
-                notes.get("expected") or _expected(inner),
+                notes.get("expected") or _describe_valid_values(inner),
                 notes.get("description", ""),
                 _LEVELS.get(f"{name}.{field.name}") or _LEVELS.get(name, 1),
                 is_url=isinstance(inner, inspect.StrType) and URL_PATTERN in (inner.pattern or ""),
@@ -180,6 +180,6 @@ def _kinds_of(name: str, section: type[Struct]) -> list[SettingDefinition]:
     return kinds
 
 
-_KINDS: Mapping[str, SettingDefinition] = types.MappingProxyType(
-    {kind.key: kind for name, section in SECTIONS.items() for kind in _kinds_of(name, section)}
+_DEFINITIONS: Mapping[str, SettingDefinition] = types.MappingProxyType(
+    {kind.key: kind for name, section in SECTIONS.items() for kind in _build_section_definitions(name, section)}
 )

@@ -34,30 +34,30 @@ SIDE_FIELDS = ("sidecars", "init_containers")
 _ABSENT: Any = object()
 
 
-def name_variable_mount(variable: str) -> str:
+def make_env_mount_key(variable: str) -> str:
     """Return the merge key of a secret or config that is provided as an environment variable."""
     return f"env:{variable}"
 
 
-def identify_route(route: HttpRoute) -> str:
+def make_route_key(route: HttpRoute) -> str:
     """Return the merge key of a route: its domain and path, prefixed with ``=`` if the route is exact."""
     return "=" * route.exact + route.domain + ("" if route.path == "/" else route.path)
 
 
-def _identify_mount(mount: DataMount) -> str:
-    return name_variable_mount(mount.env) if mount.env else mount.target or mount.name
+def _make_mount_key(mount: DataMount) -> str:
+    return make_env_mount_key(mount.env) if mount.env else mount.target or mount.name
 
 
-def _identify_port(port: Port) -> str:
+def _make_port_key(port: Port) -> str:
     service = f"@{port.service or ''}:{port.service_port or ''}" if port.service or port.service_port else ""
     return f"{port.container_port}/{port.protocol}{service}"
 
 
 _UNORDERED_KEYS: Mapping[str, Callable[[Any], str]] = {
     **dict.fromkeys((*MOUNT_FIELDS, "data_directories"), attrgetter("mount_path")),
-    **dict.fromkeys(("secrets", "configs"), _identify_mount),
-    "ports": _identify_port,
-    "routes": identify_route,
+    **dict.fromkeys(("secrets", "configs"), _make_mount_key),
+    "ports": _make_port_key,
+    "routes": make_route_key,
     "depends_on": attrgetter("app"),
 }
 _LIST_KEYS: Mapping[str, Callable[[Any], str]] = {**_UNORDERED_KEYS, **dict.fromkeys(SIDE_FIELDS, attrgetter("name"))}
@@ -86,7 +86,7 @@ def split_value(path: Path, value: Any) -> dict[str, Any] | None:
     return None
 
 
-def _split_all(path: Path, *values: Any) -> list[dict[str, Any]] | None:
+def _split_comparable_values(path: Path, *values: Any) -> list[dict[str, Any]] | None:
     if len(set(map(type, values))) > 1:
         return None
     parts = [each for value in values if (each := split_value(path, value)) is not None]
@@ -97,7 +97,7 @@ def list_differences(old: object, new: object, path: Path = ()) -> Iterator[Path
     """Yield the paths at which two specs differ, ignoring the order of keyed list items."""
     if old == new:
         return
-    if (parts := _split_all(path, old, new)) is None:
+    if (parts := _split_comparable_values(path, old, new)) is None:
         yield path
         return
     before, after = parts
@@ -113,7 +113,7 @@ def apply_changes(target: T, old: T, new: T, accepts: Callable[[Path, bool], boo
     """
     if old == new or target == new:
         return target
-    if (parts := _split_all(path, target, old, new)) is None:
+    if (parts := _split_comparable_values(path, target, old, new)) is None:
         return new if accepts(path, target != old) else target
     own, before, after = parts
     merged = {
@@ -133,6 +133,6 @@ def sort_keyed_lists(container: C) -> C:
     return replace(container, **{name: sorted(items, key=repr) for name, items in lists.items()})
 
 
-def name_field(path: Path) -> str:
+def format_field_name(path: Path) -> str:
     """Format a path for messages: the top-level field's name, or ``env.NAME`` for a variable."""
     return f"env.{path[1]}" if path[0] == "env" else path[0]

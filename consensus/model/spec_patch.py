@@ -18,7 +18,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.image import pinned
 from consensus.model.job import JobSpec
-from consensus.model.pattern_errors import reword_pattern
+from consensus.model.pattern_errors import reword_regex_error
 from consensus.model.side_container import SideContainer
 from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed_list, split_value
 
@@ -43,14 +43,14 @@ class InvalidPatch(ValueError):
         self.path = path
 
 
-def name_path(path: Path) -> str:
+def format_dotted_path(path: Path) -> str:
     """Return the dotted name by which users see and unset a path, such as ``volumes./app/uploads``."""
     return ".".join(path)
 
 
-def is_named_by(path: Path, name: str) -> bool:
+def matches_dotted_name(path: Path, name: str) -> bool:
     """Return whether the dotted `name` refers to `path` or to one of its parents."""
-    return any(name_path(path[:length]) == name for length in range(1, len(path) + 1))
+    return any(format_dotted_path(path[:length]) == name for length in range(1, len(path) + 1))
 
 
 @cache
@@ -67,7 +67,7 @@ def _convert(path: Path, value: Any, kind: Any) -> Any:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:
         message, _, place = str(error).partition(" - at `$")
-        message = reword_pattern(message)
+        message = reword_regex_error(message)
         inner = place.removesuffix("`").removeprefix("[...]").removeprefix(".")
         raise InvalidPatch((*path, inner) if inner else path, message[:1].lower() + message[1:]) from None
 
@@ -78,10 +78,10 @@ def parse_patch(patch: Mapping[str, Any]) -> list[FieldValue]:
     A keyed list is given either as a list of the items to set, or as a map from keys to items, in which null removes an
     item.
     """
-    return list(_parse(patch, (), _map_fields(*_SPECS)))
+    return list(_parse_patch_fields(patch, (), _map_fields(*_SPECS)))
 
 
-def _parse(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo]) -> Iterator[FieldValue]:
+def _parse_patch_fields(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo]) -> Iterator[FieldValue]:
     for name, value in patch.items():
         path = (*prefix, name)
         if name not in known or name in IDENTITY_FIELDS:
@@ -91,7 +91,7 @@ def _parse(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo
         if value is None and not field.required:
             yield FieldValue(path)
         elif is_keyed_list(name):
-            yield from _parse_items(path, value, field.type)
+            yield from _parse_keyed_list_items(path, value, field.type)
         elif isinstance(value, dict) and split_value(path, _make_default(field)) is not None:
             for key, entry in value.items():
                 _convert(path, {} if entry is None else {key: entry}, field.type)
@@ -100,7 +100,7 @@ def _parse(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo
             yield FieldValue(path, msgspec.to_builtins(_convert(path, value, field.type)))
 
 
-def _parse_items(path: Path, given: Any, kind: Any) -> Iterator[FieldValue]:
+def _parse_keyed_list_items(path: Path, given: Any, kind: Any) -> Iterator[FieldValue]:
     if not isinstance(given, dict):
         items = split_value(path, _convert(path, given, kind)) or {}
         yield from (FieldValue((*path, key), msgspec.to_builtins(item)) for key, item in items.items())
@@ -110,7 +110,7 @@ def _parse_items(path: Path, given: Any, kind: Any) -> Iterator[FieldValue]:
         if value is None:
             yield FieldValue((*path, key))
         elif path[-1] in SIDE_FIELDS and isinstance(value, dict) and "name" not in value:
-            yield from _parse(value, (*path, key), _map_fields(SideContainer))
+            yield from _parse_patch_fields(value, (*path, key), _map_fields(SideContainer))
         else:
             [(own, item)] = (split_value(path, _convert((*path, key), [value], kind)) or {}).items()
             if own not in (key, key.rpartition("#")[0]):
@@ -137,7 +137,7 @@ def combine_patches(old: Iterable[FieldValue], new: Iterable[FieldValue]) -> tup
     return tuple(sorted([*kept, *added.values()], key=lambda each: (each.path[0], len(each.path))))
 
 
-def read_path(container: ContainerSettings, path: Path) -> Any:
+def get_value_at_path(container: ContainerSettings, path: Path) -> Any:
     """Return the value at `path` in JSON form, or None if there is none."""
     value: Any = container
     for length, key in enumerate(path):
@@ -145,12 +145,12 @@ def read_path(container: ContainerSettings, path: Path) -> Any:
     return msgspec.to_builtins(value)
 
 
-def list_overridden(container: ContainerSettings, entries: Iterable[FieldValue]) -> Iterator[Path]:
+def list_overridden_paths(container: ContainerSettings, entries: Iterable[FieldValue]) -> Iterator[Path]:
     """Yield the paths at which the patch overrides an existing value that is not the default."""
     known = _map_fields(type(container))
     for each in (each for each in entries if each.value is not None and each.path[0] in known):
         is_default = getattr(container, each.path[0]) == _make_default(known[each.path[0]])
-        if not is_default and read_path(container, each.path) not in (None, each.value):
+        if not is_default and get_value_at_path(container, each.path) not in (None, each.value):
             yield each.path
 
 
@@ -175,7 +175,7 @@ def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Pa
         changes["image"] = pinned(changes.get("image", image).partition("@")[0], digest)
     if changes.get("image", image) != image:
         changes = {"image_digest": "", "image_architectures": []} | changes
-    return _replace_mounts(replace(container, **changes), by_field), unused
+    return _drop_conflicting_mounts(replace(container, **changes), by_field), unused
 
 
 def _patch_field(value: Any, field: FieldInfo, entries: list[FieldValue], unused: list[Path]) -> Any:
@@ -201,7 +201,7 @@ def _patch_field(value: Any, field: FieldInfo, entries: list[FieldValue], unused
     return list(items.values())
 
 
-def _replace_mounts(container: C, entries: Mapping[str, list[FieldValue]]) -> C:
+def _drop_conflicting_mounts(container: C, entries: Mapping[str, list[FieldValue]]) -> C:
     """Remove mounts of other kinds from the container paths at which the patch adds a mount."""
     owners = {each.path[1]: name for name in MOUNT_FIELDS for each in entries.get(name, ()) if each.value is not None}
     if not owners:

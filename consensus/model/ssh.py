@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from consensus.model.urls import server_problems
+from consensus.model.urls import find_host_port_problems
 
 _LOGIN = r"(?P<user>\w[\w.+-]*)@(?P<host>\[[0-9a-fA-F:.]+\]|\w[\w.-]*)"
 _PATH = r"(?P<path>[\w~/][\w~/.+@=%-]*)"
@@ -64,7 +64,7 @@ def ssh_address_problems(field: str, url: str) -> Iterator[tuple[str, str]]:
     if address is None:
         yield field, "expected an SSH address such as git@host:user/repo.git or ssh://git@host:2222/user/repo.git"
     else:
-        yield from server_problems(field, address.server)
+        yield from find_host_port_problems(field, address.server)
 
 
 def parse_host_keys(text: str) -> list[str]:
@@ -74,7 +74,7 @@ def parse_host_keys(text: str) -> list[str]:
         if line.strip() and not line.lstrip().startswith("#"):
             match = _HOST_KEY.search(line)
             # A marker, such as @revoked, changes the meaning of the line.
-            if match is None or line.lstrip().startswith("@") or not _has_type(match[2], match[1]):
+            if match is None or line.lstrip().startswith("@") or not _is_key_of_type(match[2], match[1]):
                 raise ValueError("expected a public key in each line, such as ssh-ed25519 AAAAC3Nz…")
             keys.append(f"{match[1]} {match[2]}")
     if not keys:
@@ -82,7 +82,7 @@ def parse_host_keys(text: str) -> list[str]:
     return keys
 
 
-def _has_type(encoded: str, kind: str) -> bool:
+def _is_key_of_type(encoded: str, kind: str) -> bool:
     try:
         return base64.b64decode(encoded)[4:].startswith(kind.encode())
     except ValueError:

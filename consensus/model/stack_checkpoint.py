@@ -37,7 +37,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stopped: dict[str, int] = field(default_factory=dict)
     rendering: Rendering | None = None
 
-    def has_broken(self, failed: Iterable[str]) -> bool:
+    def caused_any_failure(self, failed: Iterable[str]) -> bool:
         """Return whether the deploy changed any of the `failed` apps or jobs that was not already down."""
         return any((name in self.apps or name in self.jobs) and name not in self.down for name in failed)
 
@@ -80,6 +80,6 @@ class StackCheckpoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     failure: FailedDeploy | None = None
 
     @property
-    def is_spent(self) -> bool:
+    def has_nothing_to_roll_back(self) -> bool:
         """Whether the checkpoint only records a failure, and has no deploy left to roll back."""
         return self.before == ReplacedObjects()

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_logins import Engine as Engine
-from consensus.model.database_variables import FALLBACK_PREFIX, expand_names, map_database_variables
+from consensus.model.database_variables import FALLBACK_PREFIX, expand_variable_references, map_database_variables
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import PREFIX, list_references
-from consensus.model.spec_merge import identify_route
+from consensus.model.spec_merge import make_route_key
 from consensus.model.spec_patch import FieldValue
 from consensus.model.stack_build import StackBuild
 
@@ -107,7 +107,7 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return all field overrides as patch entries. Variables remain `Variable` objects, as some are secret."""
         return [
             *(FieldValue(("env", name), each) for name, each in self.variables.items()),
-            *(FieldValue(("routes", identify_route(route)), route) for route in self.routes),
+            *(FieldValue(("routes", make_route_key(route)), route) for route in self.routes),
             *(FieldValue(("resources", name), amount) for name, amount in self.resources.items()),
             *[FieldValue(("replicas",), self.replicas)] * (self.replicas is not None),
             *self.patch,
@@ -215,7 +215,9 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         Secret variables are given as references, unless they are too short to hide.
         """
         known = self.unexpanded_variables
-        return known | {name: expand_names(each.value, known) for name, each in self.variables.items() if each.expands}
+        return known | {
+            name: expand_variable_references(each.value, known) for name, each in self.variables.items() if each.expands
+        }
 
     @property
     def unexpanded_variables(self) -> dict[str, str]:
@@ -265,7 +267,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def get_service(self, name: str) -> ServiceSettings:
         return self.services.get(name, _NO_SETTINGS)
 
-    def get_inherited(self, name: str) -> ServiceSettings:
+    def get_effective_settings(self, name: str) -> ServiceSettings:
         """Return a service's settings, with the variables and limits of the service that it extends."""
         own = self.get_service(name)
         if not own.extends:
@@ -281,7 +283,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             resources=inherit("resources", parent.resources) | own.resources,
         )
 
-    def list_connections(self, service: str) -> dict[str, Connection]:
+    def get_database_connections(self, service: str) -> dict[str, Connection]:
         return self.hidden[service].connections if service in self.hidden else {}
 
     def without_routes(self) -> StackSettings:

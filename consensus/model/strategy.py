@@ -83,7 +83,7 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return 600.0 if self.progress_deadline is None else duration_s(self.progress_deadline)
 
     @property
-    def has_own_deadline(self) -> bool:
+    def has_explicit_deadline(self) -> bool:
         """Whether the user set the progress deadline. The default deadline never cuts a longer `start_period` short."""
         return self.progress_deadline is not None
 
@@ -92,12 +92,12 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return self.on_failure or "rollback"
 
     @property
-    def side_by_side(self) -> str:
+    def overlap_setting(self) -> str:
         """The setting that makes old and new replicas run at the same time, as ``field: value``, or "" if none."""
         return ""
 
     @property
-    def hold_s(self) -> float:
+    def step_pause_s(self) -> float:
         """The pause between the completion of one rollout step and the start of the next."""
         return 0.0
 
@@ -107,7 +107,7 @@ class BaseStrategy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return 0.0
 
     @property
-    def has_own_monitor(self) -> bool:
+    def has_explicit_monitor(self) -> bool:
         """Whether the user set the monitoring period. If so, the daemon's `deploy_watch` does not extend it."""
         return False
 
@@ -171,7 +171,7 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         )
 
     @property
-    def side_by_side(self) -> str:
+    def overlap_setting(self) -> str:
         return "order: start-first" if self.order == "start-first" else ""
 
     def at_once(self, replicas: int) -> tuple[int, int]:
@@ -194,7 +194,7 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         return surge, unavailable
 
     @property
-    def hold_s(self) -> float:
+    def step_pause_s(self) -> float:
         return 0.0 if self.batch_delay is None else duration_s(self.batch_delay)
 
     @property
@@ -202,7 +202,7 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
         return 2.0 if self.monitor is None else duration_s(self.monitor)
 
     @property
-    def has_own_monitor(self) -> bool:
+    def has_explicit_monitor(self) -> bool:
         return self.monitor is not None
 
     def problems(self) -> Iterator[tuple[str, str]]:
@@ -235,7 +235,7 @@ class BlueGreen(BaseStrategy, frozen=True, tag_field="type", tag="blue-green"):
     promotion: Literal["health", "manual"] | None = None
 
     @property
-    def has_own_deadline(self) -> bool:
+    def has_explicit_deadline(self) -> bool:
         return self.progress_deadline is not None or self.verification_timeout is not None
 
     @property
@@ -244,7 +244,7 @@ class BlueGreen(BaseStrategy, frozen=True, tag_field="type", tag="blue-green"):
         return 300.0 if given is None else duration_s(given)
 
     @property
-    def side_by_side(self) -> str:
+    def overlap_setting(self) -> str:
         return "type: blue-green"
 
     @property
@@ -277,7 +277,7 @@ class Canary(BaseStrategy, frozen=True, tag_field="type", tag="canary"):
     promotion: Literal["health", "manual", "failure-ratio"] | None = None
 
     @property
-    def side_by_side(self) -> str:
+    def overlap_setting(self) -> str:
         return "type: canary"
 
     @property
@@ -293,7 +293,7 @@ class Canary(BaseStrategy, frozen=True, tag_field="type", tag="canary"):
         return [*tail, *([] if tail[-1] == 100 else [100])]
 
     @property
-    def hold_s(self) -> float:
+    def step_pause_s(self) -> float:
         return 60.0 if self.interval is None else duration_s(self.interval)
 
     @property
@@ -350,7 +350,7 @@ class ABTesting(BaseStrategy, frozen=True, tag_field="type", tag="ab-testing"):
     winner: Literal["health", "manual"] | None = None
 
     @property
-    def hold_s(self) -> float:
+    def step_pause_s(self) -> float:
         return 3600.0 if self.duration is None else duration_s(self.duration)
 
     @property

@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from consensus.model.findings import ABOUT_PORTS, FindingKind, Findings, TaskFinding
-from consensus.model.legacy_messages import read_findings, read_wait
+from consensus.model.legacy_messages import parse_wait_reason, read_findings
 from consensus.model.namespace import short
 from consensus.model.wait import Wait
 
@@ -126,7 +126,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return max(0, self.restart_count - self.excused_restarts)
 
     @property
-    def is_recycling(self) -> bool:
+    def is_restarting_cleanly(self) -> bool:
         """Whether the container is restarting after a clean exit, as a worker with a time limit does."""
         if self.state is TaskState.COMPLETED:
             return self.excused_restarts > self.restart_count
@@ -235,7 +235,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     containers: dict[str, TaskStatus] = field(default_factory=dict)
     first_served_at_s: float | None = None
 
-    def as_endpoint(self, service: str) -> Task:
+    def with_health_for_service(self, service: str) -> Task:
         """Return a copy of the task whose service health is only the check result for `service`.
 
         The results of other services are dropped. "" stands for the app's default service.
@@ -272,7 +272,9 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def wait(self) -> Wait | None:
         """Why the task is not starting although a node fits. Parsed from the message for rows of older versions."""
-        return self.waits_for or read_wait(self.placement_message if self.node_id is None else self.status.message)
+        return self.waits_for or parse_wait_reason(
+            self.placement_message if self.node_id is None else self.status.message
+        )
 
     @property
     def is_ended_attempt(self) -> bool:
@@ -322,10 +324,10 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.wanted and self.status.serves and (not self.containers or self.blocking_container is None)
 
     @property
-    def is_recycling(self) -> bool:
+    def is_restarting_cleanly(self) -> bool:
         """Whether the main container or a sidecar is restarting after a clean exit, while all others are working."""
         down = [each for each in (self.status, *self.containers.values()) if not each.lets_replica_serve]
-        return self.wanted and bool(down) and all(each.is_recycling for each in down)
+        return self.wanted and bool(down) and all(each.is_restarting_cleanly for each in down)
 
     @property
     def failing(self) -> bool:
@@ -335,7 +337,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         the wrong port. A restart after a clean exit does not count.
         """
         status = self.status
-        ended = status.state in (TaskState.FAILED, TaskState.COMPLETED) and not status.is_recycling
+        ended = status.state in (TaskState.FAILED, TaskState.COMPLETED) and not status.is_restarting_cleanly
         if ended or status.unexpected_restarts > 0 or self.health is Health.UNHEALTHY:
             return True
         if status.health is Health.UNREADY and status.has_wrong_port:

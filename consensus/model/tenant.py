@@ -17,7 +17,7 @@ from msgspec import Meta, Struct, field, structs
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import Name
-from consensus.model.quantity import Memory, memory_bytes, parse_problems, size_text
+from consensus.model.quantity import Memory, catch_parse_problems, format_size, memory_bytes
 from consensus.model.resources import Resources
 from consensus.model.workload import WorkloadSpec
 
@@ -26,12 +26,12 @@ TenantRole = Literal["viewer", "operator"]
 Limit = Annotated[int, Meta(ge=0)]
 
 
-def has_cpu(resources: Resources) -> bool:
+def specifies_cpu(resources: Resources) -> bool:
     """Return whether a CPU request or limit is set."""
     return bool(resources.cpu or resources.cpu_limit)
 
 
-def has_memory(resources: Resources) -> bool:
+def specifies_memory(resources: Resources) -> bool:
     return bool(resources.memory_bytes or resources.memory_limit_bytes)
 
 
@@ -56,7 +56,7 @@ class Quotas(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         for name in ("memory_limit", "storage_limit"):
             if (value := getattr(self, name)) is not None:
-                yield from parse_problems(name, memory_bytes, value)
+                yield from catch_parse_problems(name, memory_bytes, value)
 
 
 class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
@@ -77,23 +77,25 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
 
     def applied(self, spec: AppSpec) -> AppSpec:
         """Return `spec` with the defaults applied to each container that has neither a request nor a limit."""
-        if all(has_cpu(each.resources) and has_memory(each.resources) for _, each in spec.containers):
+        if all(specifies_cpu(each.resources) and specifies_memory(each.resources) for _, each in spec.containers):
             return spec
-        spec = structs.replace(spec, resources=self._filled(spec.resources))
-        return spec.map_side_containers(lambda side: structs.replace(side, resources=self._filled(side.resources)))
+        spec = structs.replace(spec, resources=self._fill_missing_resources(spec.resources))
+        return spec.map_side_containers(
+            lambda side: structs.replace(side, resources=self._fill_missing_resources(side.resources))
+        )
 
-    def _filled(self, given: Resources) -> Resources:
+    def _fill_missing_resources(self, given: Resources) -> Resources:
         changes: dict[str, Any] = {}
-        if not has_cpu(given):
+        if not specifies_cpu(given):
             changes |= {"cpu": self.cpu, "cpu_limit": self.cpu_limit}
-        if not has_memory(given):
+        if not specifies_memory(given):
             changes |= {"memory": self.memory, "memory_limit": self.memory_limit}
         return structs.replace(given, **changes)
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         yield from self.resources.problems()
-        yield from parse_problems("volume_size", memory_bytes, self.volume_size)
+        yield from catch_parse_problems("volume_size", memory_bytes, self.volume_size)
 
 
 class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -125,7 +127,7 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updated_at_s: float
 
     @property
-    def isolates(self) -> bool:
+    def is_network_isolated(self) -> bool:
         """Whether the tenant's containers can reach only each other."""
         return self.isolation_level != "soft"
 
@@ -151,23 +153,23 @@ class Use(Struct, frozen=True):
     without_size: int = 0
 
     def __add__(self, other: Use) -> Use:
-        return self._with(other, operator.add)
+        return self._combine_fields(other, operator.add)
 
     def __sub__(self, other: Use) -> Use:
-        return self._with(other, operator.sub)
+        return self._combine_fields(other, operator.sub)
 
     def times(self, count: int) -> Use:
         return Use(**{name: count * number for name, number in structs.asdict(self).items()})
 
     def at_least(self, other: Use) -> Use:
         """Return the field-wise maximum of the two usages."""
-        return self._with(other, max)
+        return self._combine_fields(other, max)
 
     def exceeds(self, other: Use) -> bool:
         """Return whether any field is greater than in `other`."""
         return self.at_least(other) != other
 
-    def _with(self, other: Use, combine: Callable[[int, int], int]) -> Use:
+    def _combine_fields(self, other: Use, combine: Callable[[int, int], int]) -> Use:
         return Use(*map(combine, structs.astuple(self), structs.astuple(other)))
 
     def with_defaults(self, defaults: Defaults) -> Use:
@@ -197,8 +199,8 @@ def _container_usage(resources: Resources) -> Use:
     return Use(
         cpu_millis=round(max(resources.cpu, resources.cpu_limit or 0) * 1000),
         memory_bytes=max(resources.memory_bytes, resources.memory_limit_bytes or 0),
-        without_cpu=int(not has_cpu(resources)),
-        without_memory=int(not has_memory(resources)),
+        without_cpu=int(not specifies_cpu(resources)),
+        without_memory=int(not specifies_memory(resources)),
     )
 
 
@@ -228,12 +230,12 @@ def describe_exceeded_quotas(before: Use, after: Use, quotas: Quotas) -> str:
         old, new = getattr(before, name), getattr(after, name)
         if most is not None and new > max(old, most):
             exceeded.append(
-                f"{noun}: {_amount(name, old)} of {_amount(name, most)} in use, {_amount(name, new - old)} more needed"
+                f"{noun}: {_format_quota_amount(name, old)} of {_format_quota_amount(name, most)} in use, {_format_quota_amount(name, new - old)} more needed"
             )
     return "; ".join(exceeded)
 
 
-def _amount(name: str, value: int) -> str:
+def _format_quota_amount(name: str, value: int) -> str:
     if name == "cpu_millis":
         return f"{value / 1000:g}"
-    return size_text(value) if name.endswith("_bytes") else str(value)
+    return format_size(value) if name.endswith("_bytes") else str(value)

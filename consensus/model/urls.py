@@ -34,7 +34,7 @@ def url_problems(
     elif re.search(r"[\[\]]", url["server"].rpartition("@")[0]):
         yield field, "expected a login with %5B and %5D instead of [ and ]"
     else:
-        yield from server_problems(field, url["server"].rpartition("@")[2])
+        yield from find_host_port_problems(field, url["server"].rpartition("@")[2])
 
 
 def without_credentials(text: str) -> str:
@@ -42,7 +42,7 @@ def without_credentials(text: str) -> str:
     return re.sub(r"^([^/]*://)[^/?#]*@", r"\1", text)
 
 
-def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
+def find_host_port_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
     """Yield an error unless `text` is ``HOST`` or ``HOST:PORT``, with IPv6 addresses in brackets."""
     server = _SERVER.fullmatch(text)
     host, port = (text, "") if server is None else (server["host"], server["port"])
@@ -52,10 +52,10 @@ def server_problems(field: str, text: str) -> Iterator[tuple[str, str]]:
         yield field, f"expected a port from 1 to 65535, got {port[:20]!r}"
 
 
-def range_problems(field: str, text: str, *, strict: bool) -> Iterator[tuple[str, str]]:
+def find_cidr_problems(field: str, text: str, *, strict: bool) -> Iterator[tuple[str, str]]:
     """Yield an error unless `text` is a CIDR range. With `strict`, the host bits must be 0."""
     try:
-        is_range = bool(ipaddress.ip_network(text, strict=strict)) and text == without_zone(text)
+        is_range = bool(ipaddress.ip_network(text, strict=strict)) and text == strip_ipv6_zone(text)
     except ValueError:
         is_range = False
     if not is_range:
@@ -75,7 +75,7 @@ def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     return address
 
 
-def without_zone(text: str) -> str:
+def strip_ipv6_zone(text: str) -> str:
     """Remove the IPv6 zone from a stored range such as ``fe80::%eth0/64``.
 
     Python accepts any text as a zone, but other programs accept no zone at all.

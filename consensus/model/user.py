@@ -59,7 +59,7 @@ class ApiKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
     tenants: dict[str, str] = field(default_factory=dict)
 
 
-def trace_lineage(keys: Mapping[str, ApiKey], key: ApiKey) -> Iterator[ApiKey]:
+def iter_key_and_ancestors(keys: Mapping[str, ApiKey], key: ApiKey) -> Iterator[ApiKey]:
     """Yield `key` and then its ancestors, for as long as they are found in `keys`."""
     yield key
     while key.parent_id in keys:

@@ -61,7 +61,7 @@ def encode_as_text(data: bytes) -> tuple[str, Encoding]:
     return (base64.b64encode(data).decode(), "base64") if "\0" in text else (text, "text")
 
 
-def find_object_key(row: Versioned) -> tuple[str, str]:
+def find_kubernetes_origin(row: Versioned) -> tuple[str, str]:
     """Return the Kubernetes Secret or ConfigMap that the row came from, and the row's key within it.
 
     For example, ``db.password`` is the key `password` of `db`. The key is "" if the row is not part of such an object.

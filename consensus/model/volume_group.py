@@ -17,7 +17,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import Duration, duration_s, parse_problems
+from consensus.model.quantity import Duration, catch_parse_problems, duration_s
 
 MAX_COPIES = 9
 MAX_LOSS_LIMIT_S = 365 * 86400.0
@@ -123,7 +123,7 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def list_unreadable(self) -> Iterator[tuple[str, str]]:
         for field, value in (("max_loss", self.max_loss), ("sync_interval", self.sync_interval)):
             if value is not None:
-                yield from parse_problems(field, duration_s, value)
+                yield from catch_parse_problems(field, duration_s, value)
 
 
 class DamagedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -1,7 +1,7 @@
 """The reasons why a task cannot start yet, even though a suitable node exists.
 
-Code branches on these types, and `sentence` formats them for users. The types are stored from feature level 3 on. Older
-versions stored only the text, from which legacy_messages.py recovers the type.
+Code branches on these types, and `format_wait_reason` formats them for users. The types are stored from feature level 3
+on. Older versions stored only the text, from which legacy_messages.py recovers the type.
 """
 
 from __future__ import annotations
@@ -80,11 +80,11 @@ class AwaitsOperation(Struct, frozen=True, tag="operation"):
 Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice | AwaitsMove | AwaitsOperation
 
 
-def sentence(wait: Wait, waiter: str = "") -> str:
+def format_wait_reason(wait: Wait, waiter: str = "") -> str:
     """Format the reason for users. `waiter` is the key of the waiting app or job, whose namespace is omitted."""
     match wait:
         case AwaitsApps(apps):
-            return _WAITS_FOR + "; ".join(_describe(app, waiter) for app in apps)
+            return _WAITS_FOR + "; ".join(_describe_awaited_app(app, waiter) for app in apps)
         case AwaitsRoom(node_id):
             return f"{_ROOM}{node_id}, where less important replicas stop"
         case AwaitsWriter(task_id, volume):
@@ -101,7 +101,7 @@ def sentence(wait: Wait, waiter: str = "") -> str:
             assert_never(wait)
 
 
-def _describe(app: AwaitedApp, waiter: str) -> str:
+def _describe_awaited_app(app: AwaitedApp, waiter: str) -> str:
     name = app.name.removeprefix(waiter.removesuffix(short(waiter)))
     if not app.needed:
         return f"{name}, which does not exist"

@@ -16,20 +16,20 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.container_values import (
     host_address,
     host_name,
+    list_item_parse_problems,
     resolver,
     resolver_option,
     search_domain,
     sysctl_scope,
-    unreadable_items,
 )
-from consensus.model.data_mounts import data_problems
+from consensus.model.data_mounts import data_mount_problems
 from consensus.model.devices import DeviceNeed, is_cdi_name
 from consensus.model.image import Architectures, Digest, digest_problems, pinned
 from consensus.model.isolation import Isolation, NetworkName, isolation
-from consensus.model.mounts import BindMount, Id, VolumeMount, mount_paths, mount_problems, sharing_problems
+from consensus.model.mounts import BindMount, Id, VolumeMount, find_shared_scratch_problems, mount_paths, mount_problems
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.node import Taint
-from consensus.model.quantity import MAX_BYTES, Duration, duration_s, memory_bytes, parse_problems
+from consensus.model.quantity import MAX_BYTES, Duration, catch_parse_problems, duration_s, memory_bytes
 from consensus.model.resources import Resources, sum_resources
 from consensus.model.side_container import SideContainer
 
@@ -203,15 +203,19 @@ class WorkloadSpec(
         return [*self.volumes, *(mount for side in self.side_containers for mount in side.volumes)]
 
     @property
-    def has_own_volumes(self) -> bool:
+    def has_per_replica_volumes(self) -> bool:
         """Whether the spec has a per-replica volume."""
         if not (self.volumes or self.init_containers or self.sidecars):
             return False
         return any(mount.per_replica for mount in self.all_volumes)
 
-    def of_slot(self, slot: int) -> Self:
+    def resolve_for_replica(self, slot: int) -> Self:
         """Return the spec for replica number `slot`, with per-replica volumes resolved to their actual names."""
-        return self.map_volume_mounts(lambda mount: mount.of_slot(slot)) if self.has_own_volumes else self
+        return (
+            self.map_volume_mounts(lambda mount: mount.resolve_for_replica(slot))
+            if self.has_per_replica_volumes
+            else self
+        )
 
     def map_volume_mounts(self, change: Callable[[VolumeMount], VolumeMount]) -> Self:
         """Return the spec with `change` applied to every volume mount of every container."""
@@ -248,7 +252,7 @@ class WorkloadSpec(
     def written_volumes(self) -> dict[str, bool | None]:
         """Maps each volume and host path that is mounted writable to the strictest `shared` value of its mounts."""
         volumes: dict[str, bool | None] = {}
-        for name, mount in self._list_written():
+        for name, mount in self._list_writable_mounts():
             values = (mount.shared, volumes.get(name, mount.shared))
             volumes[name] = False if False in values else None if None in values else True
         return volumes
@@ -257,11 +261,11 @@ class WorkloadSpec(
     def written_mounts(self) -> dict[str, list[VolumeMount | BindMount]]:
         """The writable mounts, by host path or by volume name without its namespace. Do not mutate the result."""
         mounts: dict[str, list[VolumeMount | BindMount]] = {}
-        for name, mount in self._list_written():
+        for name, mount in self._list_writable_mounts():
             mounts.setdefault(name if isinstance(mount, BindMount) else short(name), []).append(mount)
         return mounts
 
-    def _list_written(self) -> list[tuple[str, VolumeMount | BindMount]]:
+    def _list_writable_mounts(self) -> list[tuple[str, VolumeMount | BindMount]]:
         mounts: list[tuple[str, VolumeMount | BindMount]] = [(mount.name, mount) for mount in self.all_volumes]
         if self.binds or self.init_containers or self.sidecars:
             binds = (bind for _, container in self.containers for bind in container.binds)
@@ -273,7 +277,7 @@ class WorkloadSpec(
         """The image reference for the engine, with the digest."""
         return pinned(self.image, self.image_digest)
 
-    def has_command_of(self, other: WorkloadSpec) -> bool:
+    def has_same_command(self, other: WorkloadSpec) -> bool:
         return (self.entrypoint, self.command, self.args) == (other.entrypoint, other.command, other.args)
 
     def _pre_stop_problems(self) -> Iterator[tuple[str, str]]:
@@ -287,7 +291,7 @@ class WorkloadSpec(
                 expected = f"expected at most `stop_grace_period`, which is {self.stop_grace_period}"
                 yield f"{prefix}pre_stop.timeout", expected
 
-    def _sum_problems(self) -> Iterator[tuple[str, str]]:
+    def _find_total_memory_problems(self) -> Iterator[tuple[str, str]]:
         running = [self.resources, *(each.resources for each in self.sidecars)]
         for name in ("memory", "memory_limit"):
             try:
@@ -312,26 +316,26 @@ class WorkloadSpec(
                 if kind == "init_containers":
                     yield from ((f"{kind}[{i}].{name}", text) for name, text in container.problems_as_init())
         yield from ((f"resources.{name}", text) for name, text in self.resources.problems())
-        yield from self._sum_problems()
-        yield from parse_problems("stop_grace_period", duration_s, self.stop_grace_period)
+        yield from self._find_total_memory_problems()
+        yield from catch_parse_problems("stop_grace_period", duration_s, self.stop_grace_period)
         yield from self._pre_stop_problems()
         for name in ("node_affinity", "service_affinity"):
-            yield from parse_problems(name, parse_affinity, getattr(self, name) or "")
+            yield from catch_parse_problems(name, parse_affinity, getattr(self, name) or "")
         for prefix, container in self.containers:
             paths = [path for _, path in mount_paths(container)]
-            problems = chain(mount_problems(container), data_problems(container, container.env, paths))
+            problems = chain(mount_problems(container), data_mount_problems(container, container.env, paths))
             yield from ((prefix + name, text) for name, text in problems)
-        yield from sharing_problems(self.containers)
+        yield from find_shared_scratch_problems(self.containers)
         yield from image_problems("image", self.image)
         yield from digest_problems(self)
         yield from env_problems("env", self.env)
 
     def _network_problems(self) -> Iterator[tuple[str, str]]:
         for name, parse in (("dns", resolver), ("dns_search", search_domain), ("dns_opt", resolver_option)):
-            yield from unreadable_items(name, parse, getattr(self, name))
+            yield from list_item_parse_problems(name, parse, getattr(self, name))
         for host, address in self.extra_hosts.items():
-            yield from parse_problems("extra_hosts", host_name, host)
-            yield from parse_problems(f"extra_hosts.{host}", host_address, address)
+            yield from catch_parse_problems("extra_hosts", host_name, host)
+            yield from catch_parse_problems(f"extra_hosts.{host}", host_address, address)
         for name in self.sysctls:
             try:
                 scope = sysctl_scope(name)

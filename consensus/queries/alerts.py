@@ -56,7 +56,7 @@ def reconcile_alert(
     """
     if problem and state.clones and state.is_restore_test(find_resource_namespace(state, problem.resource) or ""):
         problem = None  # The restore test's own result reports the problem.
-    alert = state.alerts.get(kind.id_of(subject))
+    alert = state.alerts.get(kind.get_lifecycle_id(subject))
     critical = problem is not None and problem.severity is Severity.CRITICAL
     if alert is not None and (problem is None or (critical and alert.severity is not Severity.CRITICAL)):
         yield ResolveAlert(alert.id)
@@ -97,7 +97,9 @@ def raise_alert(
 
     `subject` is the name of an app or node, or "" for the whole cluster. `wall_s` is Unix time.
     """
-    alert = Alert(id=kind.id_of(subject), severity=severity, resource=resource, message=message, created_at_s=wall_s)
+    alert = Alert(
+        id=kind.get_lifecycle_id(subject), severity=severity, resource=resource, message=message, created_at_s=wall_s
+    )
     if state.feature_level >= ALERT_KINDS_SINCE.get(kind, FIELDS_SINCE[Alert, "kind"]):
         alert = replace(alert, kind=kind, subject=subject)
     return RaiseAlert(alert)

@@ -17,7 +17,7 @@ from consensus.model.preview import Preview
 from consensus.model.run import Run
 from consensus.model.second_factor import SecondFactor
 from consensus.store.state import State
-from consensus.store.timestamps import Use, change_times, list_rows
+from consensus.store.timestamps import TimestampPurpose, list_rows_with_timestamps, map_timestamps
 
 AHEAD_S = 60.0
 """Smaller differences can occur even between two nodes whose clocks are considered to agree."""
@@ -27,44 +27,48 @@ change.
 """
 
 
-def find_future_s(state: State, now_s: float) -> list[float]:
+def find_future_timestamps(state: State, now_s: float) -> list[float]:
     """Return the stored timestamps that should be in the past but lie in the future. Scans all rows."""
     command = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s)
-    return [at_s for _, row in list_rows(state) for at_s in list_future_s(row, command)]
+    return [at_s for _, row in list_rows_with_timestamps(state) for at_s in list_row_future_timestamps(row, command)]
 
 
-def restart_waits(row: Struct, command: RewindWaits) -> Any:
+def reset_future_waits(row: Struct, command: RewindWaits) -> Any:
     """Return the row with its future-dated waits reset by `command`, or the same object if nothing changes."""
 
-    def correct(owner: Struct, use: Use, at_s: float) -> float:
+    def correct(owner: Struct, use: TimestampPurpose, at_s: float) -> float:
         if not command.after_s < at_s < math.inf:
             return at_s
         # For a preview environment, this timestamp starts its lifetime, after which its volumes are deleted. It is
         # therefore not reset.
-        if use is Use.WAIT and not isinstance(owner, Preview):
+        if use is TimestampPurpose.WAIT and not isinstance(owner, Preview):
             return command.to_s
-        if use is Use.DEADLINE and isinstance(owner, Cluster) and owner.token_key_since_s > command.after_s:
+        if (
+            use is TimestampPurpose.DEADLINE
+            and isinstance(owner, Cluster)
+            and owner.token_key_since_s > command.after_s
+        ):
             return at_s - owner.token_key_since_s + command.to_s
-        if use is Use.DEADLINE and at_s > command.after_s + _MAX_BACKOFFS_S.get(type(owner), math.inf):
+        if use is TimestampPurpose.DEADLINE and at_s > command.after_s + _MAX_BACKOFFS_S.get(type(owner), math.inf):
             return command.to_s
         return at_s
 
-    return change_times(row, correct)
+    return map_timestamps(row, correct)
 
 
-def is_rewound(command: RewindTimes, use: Use, at_s: float) -> bool:
-    is_past = use is Use.WAIT or (use is Use.EVENT and not command.only_waits)
+def should_rewind_timestamp(command: RewindTimes, use: TimestampPurpose, at_s: float) -> bool:
+    is_past = use is TimestampPurpose.WAIT or (use is TimestampPurpose.EVENT and not command.only_waits)
     return is_past and command.after_s < at_s < math.inf
 
 
-def list_future_s(row: Struct, command: RewindTimes) -> list[float]:
+def list_row_future_timestamps(row: Struct, command: RewindTimes) -> list[float]:
     """Return the timestamps in a row that `command` would rewind."""
     found_s: list[float] = []
 
-    def note(_: Struct, use: Use, at_s: float) -> float:
-        if is_rewound(command, use, at_s):
+    def note(_: Struct, use: TimestampPurpose, at_s: float) -> float:
+        if should_rewind_timestamp(command, use, at_s):
             found_s.append(at_s)
         return at_s
 
-    change_times(row, note)
+    map_timestamps(row, note)
     return found_s

@@ -24,7 +24,7 @@ WORKLOADS = ("apps", "jobs")
 """Apps and jobs share one set of names, because a task refers to its app or job only by name."""
 
 
-def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
+def make_namespace_lookup(state: State, *tables: str) -> NamespaceOfKey:
     """Return a function that maps a row key in `tables` to its namespace, for use with `consensus.store.names`."""
 
     def home(key: str) -> str | None:
@@ -33,7 +33,7 @@ def map_namespaces(state: State, *tables: str) -> NamespaceOfKey:
     return home
 
 
-def check_scope(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
+def check_permission_scope(state: State, command: commands.AnyCommand, reach: Reach | None) -> Refusal | None:
     """Return a refusal if the command touches anything outside the user's permission scope, otherwise None."""
     if reach is None:
         return None

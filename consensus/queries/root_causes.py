@@ -18,9 +18,9 @@ from consensus.model.deployment import DeploymentStatus, FailedReplica
 from consensus.model.namespace import short
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE, PipelineRun, PipelineRunStatus
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
-from consensus.queries.stacks.git_stacks import find_last_result, find_stack_pipeline, list_newest_runs
-from consensus.queries.stacks.stack_deploys import find_row
-from consensus.queries.stacks.stack_history import Entry, list_entries
+from consensus.queries.stacks.git_stacks import find_last_finished_run, find_stack_pipeline, list_newest_runs
+from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.store.state import State
 
 Stage = Literal[
@@ -73,12 +73,12 @@ class RootCause(Struct, frozen=True, kw_only=True):
     also_failed: Sequence[str] = ()
 
 
-def find_unresolved_failure(state: State, stack: str) -> Entry | None:
+def find_unresolved_failure(state: State, stack: str) -> HistoryEntry | None:
     """Return the history entry of the stack's latest deploy or build if it failed.
 
     Return None if the latest one did not fail, or while another deploy or build is in progress.
     """
-    entries = list_entries(state, stack)
+    entries = list_history_entries(state, stack)
     if not entries or (entries[-1].position is None and not _is_rolling_back(entries)):
         return None
     newest = next(each for each in reversed(entries) if each.position is not None)
@@ -95,18 +95,22 @@ def find_unresolved_failure(state: State, stack: str) -> Entry | None:
     return next((each for each in reversed(entries) if each.run is run), None)
 
 
-def _is_rolling_back(entries: Sequence[Entry]) -> bool:
+def _is_rolling_back(entries: Sequence[HistoryEntry]) -> bool:
     return any(each.row.status is StackDeployStatus.ROLLING_BACK for each in entries)
 
 
-def explain_entry(state: State, entry: Entry) -> RootCause | None:
+def find_root_cause(state: State, entry: HistoryEntry) -> RootCause | None:
     """Return the root cause of a history entry; None unless its deploy or its run has failed."""
     if isinstance(entry.row, StackDeploy) and entry.row.status in UNSUCCESSFUL:
-        return _explain_deploy(state, entry.row)
-    return _explain_run(entry.run) if entry.run is not None and entry.run.status is PipelineRunStatus.FAILED else None
+        return _find_deploy_root_cause(state, entry.row)
+    return (
+        _find_run_root_cause(entry.run)
+        if entry.run is not None and entry.run.status is PipelineRunStatus.FAILED
+        else None
+    )
 
 
-def _explain_run(run: PipelineRun) -> RootCause:
+def _find_run_root_cause(run: PipelineRun) -> RootCause:
     first, *lines = run.message.split("\n")
     reason = first.removeprefix(f"{run.step}: ")
     stage: Stage = "build" if " was not built: " in reason else _STEPS.get(run.step, "test")
@@ -114,7 +118,7 @@ def _explain_run(run: PipelineRun) -> RootCause:
     return RootCause(stage=stage, message=message, reason=reason, last_lines=[each[2:] for each in lines])
 
 
-def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
+def _find_deploy_root_cause(state: State, row: StackDeploy) -> RootCause:
     facts, advice, *_ = *_ADVICE.split(row.message, maxsplit=1), ""
     # The message begins with the deploy's own failures. The failures of its rollback are appended to the same list.
     own, details = list[DeployFailure](), facts
@@ -131,19 +135,19 @@ def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
             reason=facts,
             advice=advice,
             replica=replica,
-            last_lines=() if replica is None else drop_repeated_runs(replica.last_lines),
+            last_lines=() if replica is None else drop_repeated_crash_output(replica.last_lines),
         )
     names = {each.name for each in own}
-    first = min(own, key=lambda each: (_has_waited(each), bool(names & _list_dependencies(row, each.name))))
+    first = min(own, key=lambda each: (_is_dependency_failure(each), bool(names & _list_dependencies(row, each.name))))
     service, reason = first.name, _SUBJECT.sub("", first.message)
     # Only the first few failures are stored, so the dependency may have none of its own.
     if found := _DEPENDENCY.search(reason):
         service, reason = found[1], found[2]
-    failed = {each.name for each in own if not _has_waited(each)} - {service}
-    waiting = {each.name for each in own if _has_waited(each)} | {
+    failed = {each.name for each in own if not _is_dependency_failure(each)} - {service}
+    waiting = {each.name for each in own if _is_dependency_failure(each)} | {
         each.name
         for each in row.changes
-        if service in _list_dependencies(row, each.name) and not _has_started(state, row, each)
+        if service in _list_dependencies(row, each.name) and not _has_passed_dependencies(state, row, each)
     }
     # A dependent service without a container has only run into its deadline.
     blocked = waiting - {service, *(each.name for each in own if each.name in failed and each.replicas)}
@@ -159,13 +163,13 @@ def _explain_deploy(state: State, row: StackDeploy) -> RootCause:
         advice=advice,
         failure=first,
         replica=replica,
-        last_lines=() if replica is None else drop_repeated_runs(replica.last_lines),
+        last_lines=() if replica is None else drop_repeated_crash_output(replica.last_lines),
         blocked=sorted(blocked),
         also_failed=sorted(failed - blocked),
     )
 
 
-def drop_repeated_runs(lines: Sequence[str]) -> list[str]:
+def drop_repeated_crash_output(lines: Sequence[str]) -> list[str]:
     """Return log lines without the repeated output that a crashing container prints again after each restart."""
     keys, total = [_VARYING.sub("", line) for line in lines], len(lines)
     kept = list(lines)
@@ -180,7 +184,7 @@ def drop_repeated_runs(lines: Sequence[str]) -> list[str]:
     return kept
 
 
-def _has_waited(failure: DeployFailure) -> bool:
+def _is_dependency_failure(failure: DeployFailure) -> bool:
     return _DEPENDENCY.search(failure.message) is not None
 
 
@@ -195,25 +199,25 @@ def _list_dependencies(row: StackDeploy, name: str) -> set[str]:
     return found
 
 
-def _has_started(state: State, row: StackDeploy, change: ObjectChange) -> bool:
+def _has_passed_dependencies(state: State, row: StackDeploy, change: ObjectChange) -> bool:
     """Return whether an app has got past its dependencies in this deploy, or did not need to."""
     if change.kind != "app" or change.change == "delete":
         return True
     if (rollout := state.deployments.get(change.deployment_id)) is not None:
         return rollout.status is DeploymentStatus.COMPLETED
-    app = find_row(state, "apps", row.stack, change.name)
+    app = find_row_by_name(state, "apps", row.stack, change.name)
     if app is None:
         return change.change != "create"
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
     return not tasks or any(task.node_id is not None for task in tasks)
 
 
-def list_following_alerts(state: State, entry: Entry, cause: RootCause) -> list[str]:
+def list_consequent_alerts(state: State, entry: HistoryEntry, cause: RootCause) -> list[str]:
     """Return the ids of the raised alerts that are only consequences of this history entry's failure."""
     found = list(_list_service_alerts(state, entry.row, cause)) if isinstance(entry.row, StackDeploy) else []
     pipeline = None if entry.run is None else state.pipelines.get(entry.run.pipeline)
-    if pipeline is not None and find_last_result(state, pipeline) is entry.run:
-        found.append(AlertKind.PIPELINE_FAILED.id_of(pipeline.name))
+    if pipeline is not None and find_last_finished_run(state, pipeline) is entry.run:
+        found.append(AlertKind.PIPELINE_FAILED.get_lifecycle_id(pipeline.name))
     return sorted(each for each in set(found) if each in state.alerts)
 
 
@@ -221,12 +225,12 @@ def _list_service_alerts(state: State, row: StackDeploy, cause: RootCause) -> It
     for change in (*row.changes, *(row.rollback_changes or ())):
         rollout = state.deployments.get(change.deployment_id)
         if rollout is not None and rollout.app in state.apps and state.apps[rollout.app].failed_rollout == rollout.id:
-            yield AlertKind.ROLLOUT_FAILED.id_of(rollout.app)
+            yield AlertKind.ROLLOUT_FAILED.get_lifecycle_id(rollout.app)
     # After a successful rollback, a failing service is a new problem.
     delay_s = _ALERT_DELAY_S if row.status is StackDeployStatus.FAILED else 0.0
     for name in {cause.service, *cause.blocked, *(each.name for each in row.failures)} - {""}:
-        service = find_row(state, "apps", row.stack, name) or find_row(state, "jobs", row.stack, name)
+        service = find_row_by_name(state, "apps", row.stack, name) or find_row_by_name(state, "jobs", row.stack, name)
         for kind in (AlertKind.APP_FAILING, AlertKind.SITE_FAILING, AlertKind.JOB_FAILED) if service else ():
-            alert = state.alerts.get(kind.id_of(service.name))
+            alert = state.alerts.get(kind.get_lifecycle_id(service.name))
             if alert is not None and (row.finished_at_s is None or alert.created_at_s <= row.finished_at_s + delay_s):
                 yield alert.id

@@ -98,11 +98,11 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def validate(self) -> None:
         """Raise `ValueError`, listing the settings that are invalid or contradict each other."""
-        problems = [text for wrong, text in self._checks() if wrong]
+        problems = [text for wrong, text in self._list_validation_checks() if wrong]
         if problems:
             raise ValueError("; ".join(problems))
 
-    def _checks(self) -> list[tuple[bool, str]]:
+    def _list_validation_checks(self) -> list[tuple[bool, str]]:
         return [
             (self.heartbeat_s <= 0, "heartbeat_s must be positive"),
             (self.look_around_s <= 0, "look_around_s must be positive"),

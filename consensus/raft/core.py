@@ -11,11 +11,11 @@ from typing import Any
 
 import structlog
 
-from .corrections.applying import Applying
+from .corrections.applying import ApplyMixin
 from .corrections.commitment import Commitment
 from .corrections.compaction import Compaction
 from .corrections.elections import Elections
-from .corrections.fan_out import FanOut
+from .corrections.fan_out import LearnerReplication
 from .corrections.log_matching import LogMatching
 from .corrections.membership import Membership
 from .corrections.relaying import Relaying
@@ -28,7 +28,17 @@ _log = structlog.get_logger()
 _INBOX_MAX = 10_000
 
 
-class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Applying, Membership, Compaction, Relaying):
+class Core(
+    Elections,
+    LogMatching,
+    LearnerReplication,
+    Commitment,
+    LeadershipTransfer,
+    ApplyMixin,
+    Membership,
+    Compaction,
+    Relaying,
+):
     """One node's non-blocking Raft logic. Consumes messages and commands, sends messages, applies entries."""
 
     def __init__(
@@ -51,7 +61,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
             return
         self._inbox.append((node_id, body))
 
-    def link_refused(self, node_id: str) -> None:
+    def on_link_refused(self, node_id: str) -> None:
         """Handle a refused reconnection to a node. If it is the leader, suspect that its process has exited."""
         if Node(node_id) == self._getLeader():
             self.suspect_leader()
@@ -64,7 +74,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
         """
         self.wants_pump = False
         if self._inbox:
-            self._read_inbox()
+            self._handle_queued_messages()
         self.elect()
         self.advance_commit()
         if self._has_commands:
@@ -84,7 +94,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
             self.replicate_to_learners()
         self._run_maintenance()
 
-    def _read_inbox(self) -> None:
+    def _handle_queued_messages(self) -> None:
         """Handle queued messages within a time budget, because hundreds of learners may respond at once."""
         end_s = self.clock() + self.settings.inbox_slice_s
         while self._inbox:
@@ -110,15 +120,15 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
         now_s = self.clock()
         if now_s >= self._chores_s + self.settings.look_around_s:
             self._chores_s = now_s
-            self.find_relays()
+            self.request_relays()
             self._announce_to_leader()
-            self.transport.expire_guests(now_s, self.settings.guest_expiry_s)
+            self.transport.expire_silent_non_voters(now_s, self.settings.guest_expiry_s)
 
     def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
         """Dispatch a peer's message to the mixin that handles its type.
 
         `messages` lists the fields of each type, and `receive` has validated them. PySyncObj handles a message itself
-        only when a mixin calls `pass_to_library`.
+        only when a mixin calls `pass_to_pysyncobj`.
         """
         kind = message["type"]
         if kind not in ("learner", "relay_request"):
@@ -128,7 +138,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
             # From the leader to a follower.
             case "append_entries":
                 if self.accept_leader(node, message):
-                    self.record_leader_log(node, message)
+                    self.record_leader_durable_index(node, message)
                     self.on_append(node, message)
             case "snapshot_chunk":
                 if self.accept_leader(node, message):
@@ -143,7 +153,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
                 if (progress := self.record_response(node, message)) is not None:
                     self.on_snapshot_response(node, progress, message)
             case "learner":
-                self._on_learner(node, message)
+                self._on_learner_announcement(node, message)
             # Between voters, for elections.
             case "pre_vote":
                 self.on_pre_vote(node, message)
@@ -155,7 +165,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
                 self.on_vote(node.id, message["term"])
             # To the sender of a message with an old term.
             case "stale":
-                self.on_stale(message)
+                self.on_stale_term(message)
             # In a partial partition.
             case "relay_request":
                 self.on_relay_request(node, message)
@@ -252,7 +262,7 @@ class Core(Elections, LogMatching, FanOut, Commitment, LeadershipTransfer, Apply
         for node_id in self.transport.reachable():
             self.transport.send(Node(node_id), {"type": "learner", "last_log_index": self.journal.last.index})
 
-    def _on_learner(self, node: Node, message: Message) -> None:
+    def _on_learner_announcement(self, node: Node, message: Message) -> None:
         if not self._isLeader():
             return
         self.transport.add_learner(node)

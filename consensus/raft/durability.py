@@ -72,7 +72,7 @@ class Durability:
         if self._began_s < self._impatient_until_s or not flush.is_small:
             self._thread.submit(flush)
         elif (ended := self._thread.run_blocking(flush, _BLOCKING_FLUSH_TIMEOUT_S)) is not None:
-            self._ended(*ended)
+            self._on_flush_ended(*ended)
         else:
             self._impatient_until_s = time.monotonic() + _BLOCKING_FLUSH_BACKOFF_S
 
@@ -80,7 +80,7 @@ class Durability:
         """Run the flush thread until cancelled, then flush what remains. Raises `OSError` if the disk fails."""
         async with trio.open_nursery() as nursery:
             self._retry_soon = nursery.start_soon
-            self._thread = FlushThread(self._ended)
+            self._thread = FlushThread(self._on_flush_ended)
             try:
                 self.begin()
                 await self._failed.wait()
@@ -108,7 +108,7 @@ class Durability:
         else:
             self._journal.flushed(flush)
 
-    def _ended(self, flush: Flush, error: BaseException | None) -> None:
+    def _on_flush_ended(self, flush: Flush, error: BaseException | None) -> None:
         if error is None:
             self._last_flush_s = time.monotonic() - self._began_s
             self.latency.add(self._last_flush_s)

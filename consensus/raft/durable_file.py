@@ -38,7 +38,7 @@ def replace_durably(path: Path, parts: Sequence[bytes]) -> None:
     sync_directory(path.parent)
 
 
-def write_sealed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
+def write_checksummed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
     """Atomically replace `path` with the concatenated parts, preceded by a checksum header."""
     checksum = 0
     for part in parts:
@@ -47,7 +47,7 @@ def write_sealed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
 
 
 def write_sealed_chunks(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
-    """Like `write_sealed`, but stream a payload that is too large for memory. Return the payload's length.
+    """Like `write_checksummed`, but stream a payload that is too large for memory. Return the payload's length.
 
     Sleeps after each chunk for twice the time it took to produce, up to 10 ms. Producing chunks in a worker thread
     holds the GIL, and would otherwise slow the event loop down.
@@ -84,17 +84,17 @@ def rename_durably(source: Path, path: Path) -> None:
     sync_directory(path.parent)
 
 
-def read_sealed(path: Path, magic: bytes) -> memoryview:
+def read_checksummed(path: Path, magic: bytes) -> memoryview:
     """Read a checksummed file, verify its checksum, and return the payload.
 
     Raises:
         FileNotFoundError: the file is missing.
         StorageDamaged: the file is damaged.
     """
-    return unseal(path, path.read_bytes(), magic)
+    return verify_checksummed(path, path.read_bytes(), magic)
 
 
-def unseal(path: Path, data: bytes, magic: bytes) -> memoryview:
+def verify_checksummed(path: Path, data: bytes, magic: bytes) -> memoryview:
     """Verify the header of `data` and return its payload. Raises `StorageDamaged`, naming `path`."""
     if len(data) < _SEAL.size:
         raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)")

@@ -118,7 +118,7 @@ class StorageError(RaftError):
     """The node's own files cannot be used."""
 
 
-def describe_rejoin(folder: Path) -> str:
+def format_rejoin_instructions(folder: Path) -> str:
     """Return instructions for rejoining the cluster without the log in `folder`.
 
     The node keeps its name, volumes and images.
@@ -139,7 +139,7 @@ class StorageDamaged(StorageError):
     def __init__(self, path: Path, what: str, data_dir: Path | None = None) -> None:
         super().__init__(
             f"{path}: {what}. Refusing to start, because acknowledged writes could be lost. "
-            f"{describe_rejoin(data_dir or path.parent)}"
+            f"{format_rejoin_instructions(data_dir or path.parent)}"
         )
         self.path = path
         self.what = what
@@ -156,7 +156,7 @@ class LogDiverged(StorageError):
             f"the leader {leader_id} has another history than this node from entry {index} on. That happens if `admin"
             " recover` was run while the nodes were only cut off, or if another node's disk was put back to an earlier"
             " state. To save what was written on this side, run"
-            f" `hivemind admin backup --from {shlex.quote(str(folder))} FILE`. {describe_rejoin(folder)}"
+            f" `hivemind admin backup --from {shlex.quote(str(folder))} FILE`. {format_rejoin_instructions(folder)}"
         )
 
 

@@ -66,9 +66,9 @@ class FlushThread:
                 flush.run()
             except BaseException as raised:
                 error = raised
-            self._report(flush, error)
+            self._deliver_result(flush, error)
 
-    def _report(self, flush: Flush, error: BaseException | None) -> None:
+    def _deliver_result(self, flush: Flush, error: BaseException | None) -> None:
         with self._turn:
             if self._loop_waits:
                 self._loop_waits = False

@@ -25,15 +25,15 @@ class _Truncate(msgspec.Struct, frozen=True):
     last_index: int
 
 
-class _Drop(msgspec.Struct, frozen=True):
+class _DropPrefix(msgspec.Struct, frozen=True):
     first_index: int
 
 
-class _Restart(msgspec.Struct, frozen=True):
+class _ResetLog(msgspec.Struct, frozen=True):
     base: Entry
 
 
-_Change = _Append | _Truncate | _Drop | _Restart
+_Change = _Append | _Truncate | _DropPrefix | _ResetLog
 _SMALL_ENTRIES = 4
 
 
@@ -73,9 +73,9 @@ class Flush:
                     self._segments.append(entries)
                 case _Truncate(last_index):
                     self._segments.truncate(last_index)
-                case _Drop(first_index):
+                case _DropPrefix(first_index):
                     self._segments.drop(first_index)
-                case _Restart(base):
+                case _ResetLog(base):
                     self._segments.restart(base)
             del self._changes[0]
         self._segments.sync()
@@ -118,7 +118,7 @@ class Journal:
             last.entries.append(entry)
             self.revision += 1
         else:
-            self._queue(_Append([entry]))
+            self._queue_change(_Append([entry]))
         self.added(entry)
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
@@ -130,7 +130,7 @@ class Journal:
         last_index = self._entries[-1].index
         self.durable_index = min(self.durable_index, last_index)
         self._flushing_index = min(self._flushing_index, last_index)
-        self._queue(_Truncate(last_index))
+        self._queue_change(_Truncate(last_index))
         self.cut(last_index)
 
     def deleteEntriesTo(self, entryTo: int) -> None:
@@ -139,7 +139,7 @@ class Journal:
             return
         self._bytes -= sum(len(entry.command) for entry in self._entries[:entryTo])
         del self._entries[:entryTo]
-        self._queue(_Drop(self._entries[0].index))
+        self._queue_change(_DropPrefix(self._entries[0].index))
 
     @overload
     def __getitem__(self, item: int) -> Entry: ...
@@ -182,7 +182,7 @@ class Journal:
         self._entries = [base]
         self._bytes = len(base.command)
         self.durable_index = self._flushing_index = 0
-        self._queue(_Restart(base))
+        self._queue_change(_ResetLog(base))
         self.cut(0)
 
     def rewrite(self, entries: Sequence[Entry]) -> None:
@@ -252,6 +252,6 @@ class Journal:
         """Close the files. No flush may be in progress."""
         self._segments.close()
 
-    def _queue(self, change: _Change) -> None:
+    def _queue_change(self, change: _Change) -> None:
         self._changes.append(change)
         self.revision += 1

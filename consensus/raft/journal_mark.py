@@ -36,7 +36,7 @@ class JournalMark:
         os.close(self._descriptor)
 
 
-def read_mark(folder: Path) -> tuple[int, int]:
+def read_high_water_mark(folder: Path) -> tuple[int, int]:
     """Return the last segment's number and durable length, or zeros if the mark is missing or corrupt."""
     try:
         data = (folder / NAME).read_bytes()

@@ -18,16 +18,16 @@ import structlog
 
 from ..durable import sync_directory
 from .errors import StorageDamaged
-from .journal_mark import JournalMark, read_mark
+from .journal_mark import JournalMark, read_high_water_mark
 from .record import Entry, encode_record
 from .segment import (
     HEADER_BYTES,
     Segment,
     create_segment,
+    list_segment_numbers,
     read_complete_segment,
     read_header,
     read_last_segment,
-    segment_numbers,
     segment_path,
     truncate_segment,
 )
@@ -103,14 +103,14 @@ class JournalSegments:
         tail = self._segments[-1]
         truncate_segment(self._descriptor, tail.length)
         following = create_segment(self._folder, tail.number + 1, [], first_index=tail.last_index + 1, restarts=False)
-        self._open_last([*self._segments, following], HEADER_BYTES)
+        self._open_last_segment([*self._segments, following], HEADER_BYTES)
 
-    def _open_last(self, segments: list[Segment], synced: int) -> None:
+    def _open_last_segment(self, segments: list[Segment], synced: int) -> None:
         """Adopt `segments` as the log, and open the last one for writing."""
         descriptor = os.open(segment_path(self._folder, segments[-1].number), os.O_RDWR)
         os.close(self._descriptor)
         self._descriptor, self._segments, self._synced = descriptor, segments, synced
-        self._mark_durably()
+        self._sync_high_water_mark()
 
     def sync(self) -> None:
         """Make all appended entries durable."""
@@ -121,7 +121,7 @@ class JournalSegments:
             self._mark.write(self._segments[-1].number, self._synced)
             self.syncs += 1
 
-    def sync_all(self) -> None:
+    def sync_after_open(self) -> None:
         """Sync the last segment after opening, as a killed process may have left records in the page cache only."""
         os.fdatasync(self._descriptor)
         self._mark.write(self._segments[-1].number, self._synced)
@@ -137,7 +137,7 @@ class JournalSegments:
         self._mark.sync()
         self._remove([segment.number for segment in reversed(self._segments[len(kept) :])])
         if len(kept) < self.count:
-            self._open_last(kept, length)
+            self._open_last_segment(kept, length)
         truncate_segment(self._descriptor, length)
         del tail.ends[last_index + 1 - tail.first_index :]
         self._synced = length
@@ -154,7 +154,7 @@ class JournalSegments:
         """Atomically and durably replace the whole log with the entry `base` and the entries in `following`."""
         number, replaced = self._segments[-1].number + 1, [segment.number for segment in self._segments]
         fresh = create_segment(self._folder, number, [base, *following], first_index=base.index, restarts=True)
-        self._open_last([fresh], fresh.length)
+        self._open_last_segment([fresh], fresh.length)
         self._remove(replaced)
 
     def close(self) -> None:
@@ -172,7 +172,7 @@ class JournalSegments:
             self.keep_newest(number)
             self._newest = number
 
-    def _mark_durably(self) -> None:
+    def _sync_high_water_mark(self) -> None:
         self._mark.write(self._segments[-1].number, self._synced)
         self._mark.sync()
 
@@ -187,7 +187,7 @@ def create_segments(folder: Path, entries: Sequence[Entry], segment_bytes: int =
     try:
         log.append(entries)
         log.sync()
-        log._mark_durably()
+        log._sync_high_water_mark()
     finally:
         log.close()
     sync_directory(fresh)
@@ -207,16 +207,16 @@ def open_segments(
     Raises:
         StorageDamaged: a segment is missing, or damaged in a part that was durable.
     """
-    marked_number, marked_length = read_mark(folder)
+    marked_number, marked_length = read_high_water_mark(folder)
     numbers, replaced = _list_segment_numbers(folder, max(marked_number, newest))
     segments, entries = list[Segment](), list[Entry]()
     for number in numbers[:-1]:
         segment, in_segment = read_complete_segment(folder, number)
-        _add_next(folder, segments, segment)
+        _append_contiguous_segment(folder, segments, segment)
         entries += in_segment
     last = numbers[-1]
     segment, in_segment, file_length = read_last_segment(folder, last, marked_length if last == marked_number else 0)
-    _add_next(folder, segments, segment)
+    _append_contiguous_segment(folder, segments, segment)
     entries += in_segment
     if not entries:
         raise StorageDamaged(segment_path(folder, last), "it has no complete record", folder.parent)
@@ -228,7 +228,7 @@ def open_segments(
                 "journal_tail_cut", path=str(segment_path(folder, last)), at_bytes=segment.length, cut_bytes=cut_bytes
             )
             truncate_segment(log._descriptor, segment.length)
-        log.sync_all()
+        log.sync_after_open()
         log._remove(replaced)
     except BaseException:
         log.close()
@@ -242,7 +242,7 @@ def _list_segment_numbers(folder: Path, marked: int) -> tuple[list[int], list[in
     Raises:
         StorageDamaged: a segment is missing.
     """
-    present = segment_numbers(folder)
+    present = list_segment_numbers(folder)
     if not present:
         what = "the log is missing" if not folder.is_dir() else "all segments of the log are missing"
         raise StorageDamaged(folder, what, folder.parent)
@@ -257,7 +257,7 @@ def _list_segment_numbers(folder: Path, marked: int) -> tuple[list[int], list[in
     return present[begin:], present[:begin]
 
 
-def _add_next(folder: Path, segments: list[Segment], segment: Segment) -> None:
+def _append_contiguous_segment(folder: Path, segments: list[Segment], segment: Segment) -> None:
     if segments and segment.first_index != segments[-1].last_index + 1:
         what = f"it ends at entry {segments[-1].last_index}, and the next segment begins at {segment.first_index}"
         raise StorageDamaged(segment_path(folder, segments[-1].number), what, folder.parent)

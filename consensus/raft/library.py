@@ -102,12 +102,12 @@ class SyncObjBase(SyncObj, ABC):  # type: ignore[misc]
         self.pump_soon: Callable[[], None] = lambda: None
         """Callback that requests a tick."""
         others = [Node(voter) for voter in voters.latest if voter != node_id]
-        super().__init__(Node(node_id), others, self._library_settings(), nodeClass=Node, transportClass=transport)
+        super().__init__(Node(node_id), others, self._build_syncobj_conf(), nodeClass=Node, transportClass=transport)
         # `RaftNode` loads the snapshot before it makes the core; the library's own dump file is never used.
         self._SyncObj__needLoadDumpFile = False
         self.transport = self._SyncObj__transport
 
-    def _library_settings(self) -> Any:
+    def _build_syncobj_conf(self) -> Any:
         config = self.settings
         return SyncObjConf(
             autoTick=False,
@@ -146,7 +146,7 @@ class SyncObjBase(SyncObj, ABC):  # type: ignore[misc]
         voters = self.voter_history.latest
         return 2 * sum(voter in agreeing for voter in voters) > len(voters)
 
-    def pass_to_library(self, node: Node, message: Message) -> None:
+    def pass_to_pysyncobj(self, node: Node, message: Message) -> None:
         """Let PySyncObj itself handle a message from `node`."""
         SyncObj._SyncObj__onMessageReceived(self, node, message)
 

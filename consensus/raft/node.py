@@ -33,7 +33,7 @@ from .proposal import Proposal
 from .record import REGULAR
 from .state_transfer import StateTransfer
 from .storage import Storage, create_storage, has_identity, open_storage
-from .transport import transport_over
+from .transport import make_transport_factory
 from .view import NO_LEADERSHIP, Leadership
 from .waiting import ConditionWaiters, WaitableCounter
 
@@ -100,9 +100,9 @@ class RaftNode(StateTransfer):
     def join_as_learner(self, voters: Sequence[str]) -> None:
         """Join the cluster of `voters` as a learner at the next `run`."""
         self._first_voters = tuple(voters)
-        self.update_voters(voters)
+        self.add_voter_hints(voters)
 
-    def update_voters(self, voters: Sequence[str]) -> None:
+    def add_voter_hints(self, voters: Sequence[str]) -> None:
         """Add nodes to contact when searching for the leader.
 
         A learner needs this if all voters were replaced while it was offline.
@@ -133,8 +133,8 @@ class RaftNode(StateTransfer):
             durability = Durability(storage.journal)
             core = self._make_core(storage, durability, marked)
             self._mark = CommitMark(self._data_dir, storage.journal, marked, self._config.commit_mark_s)
-            self._pump = pump = TickLoop(core, self._observe)
-            durability.flushed, core.pump_soon = self._on_flush, pump.kick
+            self._pump = pump = TickLoop(core, self._publish_tick_results)
+            durability.flushed, core.pump_soon = self._on_flush, pump.request_tick
             async with trio.open_nursery() as nursery:
                 core.start_soon = nursery.start_soon
                 self._core, self._storage = core, storage
@@ -143,7 +143,7 @@ class RaftNode(StateTransfer):
                 core.transport.hint(self._hints)
                 nursery.start_soon(durability.run)
                 nursery.start_soon(self._persist_voters)
-                self._observe()
+                self._publish_tick_results()
                 nursery.start_soon(pump.run)
                 await self._applied.wait(marked)
                 task_status.started()
@@ -152,7 +152,7 @@ class RaftNode(StateTransfer):
             if self._core is not None:
                 self._core.transport.destroy()
                 self._core = None
-                self._observe()
+                self._publish_tick_results()
             if self._mark is not None:
                 mark, self._mark = self._mark, None
                 await mark.aclose()
@@ -181,7 +181,7 @@ class RaftNode(StateTransfer):
             fsm=self._fsm,
             snapshots=storage.snapshots,
             durability=durability,
-            transport=transport_over(self._links),
+            transport=make_transport_factory(self._links),
             rng=self._rng,
             clock=trio.lowlevel.current_clock().current_time,
             applied_index=storage.applied_index,
@@ -193,7 +193,7 @@ class RaftNode(StateTransfer):
         core.may_relay = lambda: self.may_relay()
         return core
 
-    def _observe(self) -> None:
+    def _publish_tick_results(self) -> None:
         """Publish the results of a tick, waking tasks that wait for an index, a condition or a leader change."""
         core = self._core
         self._applied.advance(0 if core is None else core.raftLastApplied)
@@ -222,7 +222,7 @@ class RaftNode(StateTransfer):
         while True:
             kept = leadership.voters
             while leadership.voters == kept:
-                leadership = await self.wait_leadership(leadership)
+                leadership = await self.wait_leadership_change(leadership)
             if self._storage is not None and self._core is not None:
                 committed = self._core.committed_voters_index, self._core.committed_voters
                 try:
@@ -255,7 +255,7 @@ class RaftNode(StateTransfer):
 
     def refused(self, node_id: str) -> None:
         if self._core is not None:
-            self._core.link_refused(node_id)
+            self._core.on_link_refused(node_id)
             self._core.pump_soon()
 
     # Waiting.
@@ -270,7 +270,7 @@ class RaftNode(StateTransfer):
         """Return once this node has applied the entry `index`."""
         await self._applied.wait(index)
 
-    async def wait_leadership(self, seen: Leadership) -> Leadership:
+    async def wait_leadership_change(self, seen: Leadership) -> Leadership:
         """Wait until the leadership status differs from `seen`, and return the new status."""
         while self._leadership == seen:
             await self._leadership_changed.wait()
@@ -287,7 +287,7 @@ class RaftNode(StateTransfer):
             ApplyFailed: the state machine raised an error.
         """
         core, began_s = self._accept(entry), time.monotonic()
-        answer = self._queue(core, entry, timeout_s)
+        answer = self._queue_proposal(core, entry, timeout_s)
         if core.is_quiet():
             # The node is idle, so send the entry now instead of waiting for the next event loop iteration.
             self._pump.step()
@@ -295,23 +295,23 @@ class RaftNode(StateTransfer):
             # The next tick sends it in a batch with the other proposals of this event loop iteration.
             core.pump_soon()
         await answer.over.wait()
-        return self._conclude(answer, began_s, timeout_s)
+        return self._finish_proposal(answer, began_s, timeout_s)
 
-    async def propose_each(self, entries: Sequence[bytes], *, timeout_s: float) -> list[Applied | RaftError]:
+    async def propose_batch(self, entries: Sequence[bytes], *, timeout_s: float) -> list[Applied | RaftError]:
         """Propose a batch of independent entries, and return each entry's result or exception.
 
         Raises:
             ProposalRefused: none of the entries was proposed. The subclass says why.
         """
         core, began_s = self._accept(max(entries, key=len, default=b"")), time.monotonic()
-        answers = [self._queue(core, entry, timeout_s) for entry in entries]
+        answers = [self._queue_proposal(core, entry, timeout_s) for entry in entries]
         core.pump_soon()
         outcomes: list[Applied | RaftError] = []
         for answer in answers:
             if not answer.over.is_set():
                 await answer.over.wait()
             try:
-                outcomes.append(self._conclude(answer, began_s, timeout_s))
+                outcomes.append(self._finish_proposal(answer, began_s, timeout_s))
             except RaftError as error:
                 # Drop the traceback, which would form a reference cycle through `outcomes`.
                 outcomes.append(error.with_traceback(None))
@@ -323,14 +323,14 @@ class RaftNode(StateTransfer):
             raise EntryTooLarge(len(entry), self._config.entry_bytes_max)
         return self._require_leader()
 
-    def _queue(self, core: Core, entry: bytes, timeout_s: float) -> Proposal:
-        answer = self._proposal(core, timeout_s)
+    def _queue_proposal(self, core: Core, entry: bytes, timeout_s: float) -> Proposal:
+        answer = self._make_proposal(core, timeout_s)
         self._proposals += 1
         self._proposals_failed += 1
         core._applyCommand(REGULAR + entry, answer)
         return answer
 
-    def _conclude(self, answer: Proposal, began_s: float, timeout_s: float) -> Applied:
+    def _finish_proposal(self, answer: Proposal, began_s: float, timeout_s: float) -> Applied:
         index, result = answer.get_outcome(timeout_s)
         self._proposals_failed -= 1
         self._commit_latency.add(time.monotonic() - began_s)
@@ -343,27 +343,27 @@ class RaftNode(StateTransfer):
 
         Only one membership change can be in progress. Raises the errors of `propose`, including `ChangeRefused`.
         """
-        await self._change("add", node_id, timeout_s)
+        await self._change_voter_set("add", node_id, timeout_s)
 
     async def remove_voter(self, node_id: str, *, timeout_s: float) -> None:
         """Demote a voter to learner. A leader may remove itself, and then steps down.
 
         Raises the same errors as `add_voter`.
         """
-        await self._change("rem", node_id, timeout_s)
+        await self._change_voter_set("rem", node_id, timeout_s)
 
-    async def _change(self, kind: Literal["add", "rem"], node_id: str, timeout_s: float) -> None:
+    async def _change_voter_set(self, kind: Literal["add", "rem"], node_id: str, timeout_s: float) -> None:
         core = self._require_leader()
         with trio.move_on_after(timeout_s):
             await self._confirmed.wait(lambda: core.is_settled() or not core._isLeader())
         core = self._require_leader()
-        answer = self._proposal(core, timeout_s)
+        answer = self._make_proposal(core, timeout_s)
         core.propose_change(kind, node_id, answer)
         core.pump_soon()
         await answer.over.wait()
         answer.get_outcome(timeout_s)
 
-    def _proposal(self, core: Core, timeout_s: float) -> Proposal:
+    def _make_proposal(self, core: Core, timeout_s: float) -> Proposal:
         answer = Proposal(core)
         self._pump.set_timeout(timeout_s, answer.over)
         return answer
@@ -406,7 +406,7 @@ class RaftNode(StateTransfer):
         core = self._require_leader()
         term = core.raftCurrentTerm
         index = self.get_read_index()
-        exchange = core.begin_confirmation()
+        exchange = core.begin_leadership_check()
 
         def still_leads() -> bool:
             return core is self._core and core._isLeader() and core.raftCurrentTerm == term

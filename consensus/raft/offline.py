@@ -15,7 +15,7 @@ import msgspec
 from ..durable import sync_directory
 from .durable_file import replace_durably
 from .record import NO_OP, Entry
-from .snapshot import Snapshot, SnapshotHeader, base_entry, write_snapshot
+from .snapshot import Snapshot, SnapshotHeader, make_snapshot_base_entry, write_snapshot
 from .storage import Storage, create_storage, open_storage
 from .voter_set import Identity, VoterChange, VoterSet, encode_change, load_identity
 from .votes import Votes, load_votes, save_votes
@@ -28,7 +28,7 @@ recovered node. If they reached the same term, their entries would be mistaken f
 """
 
 
-class Inspection(msgspec.Struct, frozen=True, kw_only=True):
+class DataDirSummary(msgspec.Struct, frozen=True, kw_only=True):
     """A summary of a Raft data directory.
 
     The log ends at `last_index`, and entries up to `committed_index` are known to be committed.
@@ -47,7 +47,7 @@ class Inspection(msgspec.Struct, frozen=True, kw_only=True):
     last_term: int
 
 
-def inspect(data_dir: Path) -> Inspection:
+def inspect(data_dir: Path) -> DataDirSummary:
     """Return a summary of a stopped node's data directory.
 
     Raises:
@@ -57,7 +57,7 @@ def inspect(data_dir: Path) -> Inspection:
     storage = _open(data_dir)
     try:
         votes, snapshot = load_votes(data_dir / "votes").votes, storage.snapshot
-        return Inspection(
+        return DataDirSummary(
             node_id=load_identity(data_dir / "identity").node_id,
             term=votes.term,
             voted_for=votes.voted_for,
@@ -76,7 +76,7 @@ def inspect(data_dir: Path) -> Inspection:
 
 def read(data_dir: Path) -> tuple[Snapshot | None, list[Entry]]:
     """Return the snapshot and the entries after it. Raises the same errors as `inspect`."""
-    with open_stopped(data_dir) as stopped:
+    with open_stopped_log(data_dir) as stopped:
         return stopped.snapshot, stopped.entries
 
 
@@ -93,7 +93,7 @@ def create_from_snapshot(data_dir: Path, node_id: str, state: Iterable[bytes], *
     _open(data_dir).close()
 
 
-def make_sole_voter(data_dir: Path) -> Inspection:
+def make_sole_voter(data_dir: Path) -> DataDirSummary:
     """Force this node to be the only voter, by durably appending a membership entry.
 
     Use this only if the quorum is lost permanently. The cluster keeps all entries in this node's log, even uncommitted
@@ -168,11 +168,11 @@ class StoppedLog:
         journal = self._storage.journal
         header = SnapshotHeader(index, journal.at(index).term, self._storage.voters.at(index))
         write_snapshot(self._data_dir / "snapshot", header, state)
-        journal.rewrite([base_entry(header), *(entry for entry in journal[:] if entry.index > index)])
+        journal.rewrite([make_snapshot_base_entry(header), *(entry for entry in journal[:] if entry.index > index)])
 
 
 @contextmanager
-def open_stopped(data_dir: Path) -> Iterator[StoppedLog]:
+def open_stopped_log(data_dir: Path) -> Iterator[StoppedLog]:
     """Open and lock a stopped node's files. Raises the same errors as `inspect`."""
     storage = _open(data_dir)
     try:
@@ -182,10 +182,10 @@ def open_stopped(data_dir: Path) -> Iterator[StoppedLog]:
 
 
 def _open(data_dir: Path) -> Storage:
-    return open_storage(data_dir, _node_id(data_dir))
+    return open_storage(data_dir, _read_node_id(data_dir))
 
 
-def _node_id(data_dir: Path) -> str:
+def _read_node_id(data_dir: Path) -> str:
     try:
         identity: Identity = load_identity(data_dir / "identity")
     except FileNotFoundError:

@@ -15,7 +15,7 @@ import structlog
 from ..durable import sync_directory
 from .errors import StorageDamaged
 from .journal_segments import create_segments
-from .record import Entry, proven_length, read_records
+from .record import Entry, infer_durable_length, read_records
 
 _log = structlog.get_logger()
 _HEADER = struct.Struct("<8sQI")
@@ -45,13 +45,13 @@ def convert_one_file_journal(data_dir: Path, segments: Path, segment_bytes: int)
 
 def _read(path: Path) -> list[Entry]:
     data = path.read_bytes()
-    generation = _check_header(path, data)
+    generation = _read_header_generation(path, data)
     entries, ends = read_records(data, _HEADER.size)
     end = ends[-1] if ends else _HEADER.size
     for expected, entry in enumerate(entries, entries[0].index if entries else 0):
         if entry.index != expected:
             raise StorageDamaged(path, f"it has entry {entry.index} in the place of {expected}")
-    if end < max(_marked_length(path, generation), proven_length(data, end)):
+    if end < max(_read_durable_length(path, generation), infer_durable_length(data, end)):
         raise StorageDamaged(path, f"the record at byte {end} is damaged, although it was durable")
     if not entries:
         raise StorageDamaged(path, "it has no complete record")
@@ -60,7 +60,7 @@ def _read(path: Path) -> list[Entry]:
     return entries
 
 
-def _check_header(path: Path, data: bytes) -> int:
+def _read_header_generation(path: Path, data: bytes) -> int:
     if len(data) < _HEADER.size:
         raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)")
     magic, generation, checksum = _HEADER.unpack_from(data)
@@ -73,7 +73,7 @@ def _mark_path(path: Path) -> Path:
     return path.with_name(path.name + ".mark")
 
 
-def _marked_length(path: Path, generation: int) -> int:
+def _read_durable_length(path: Path, generation: int) -> int:
     try:
         data = _mark_path(path).read_bytes()
     except FileNotFoundError:

@@ -74,7 +74,7 @@ def read_records(data: bytes, offset: int) -> tuple[list[Entry], list[int]]:
     return entries, ends
 
 
-def proven_length(data: bytes, bad: int) -> int:
+def infer_durable_length(data: bytes, bad: int) -> int:
     """Return how many bytes of `data` were once durable, judging by the valid records after offset `bad`."""
     proven = 0
     at = data.find(_MAGIC, bad + 1)

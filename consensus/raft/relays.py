@@ -17,7 +17,7 @@ _OFFER_TTL_S = 3.5
 """Lifetime of a relay offer: longer than three request intervals."""
 
 
-class Relays:
+class RelayRoutes:
     """One node's relay routes. Times are seconds on its clock."""
 
     def __init__(self) -> None:

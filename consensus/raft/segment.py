@@ -16,7 +16,7 @@ import msgspec
 
 from .durable_file import replace_durably
 from .errors import StorageDamaged
-from .record import Entry, encode_record, proven_length, read_records
+from .record import Entry, encode_record, infer_durable_length, read_records
 
 _HEADER = struct.Struct("<8sQQQI")
 _MAGIC = b"HMSEGMT1"
@@ -50,7 +50,7 @@ def segment_path(folder: Path, number: int) -> Path:
     return folder / f"{number:08d}{_SUFFIX}"
 
 
-def segment_numbers(folder: Path) -> list[int]:
+def list_segment_numbers(folder: Path) -> list[int]:
     """Return the numbers of the segments in the folder, in order. Ignores other files."""
     stems = (path.name.removesuffix(_SUFFIX) for path in folder.glob(f"*{_SUFFIX}"))
     return sorted(int(stem) for stem in stems if stem.isdecimal())
@@ -85,7 +85,7 @@ def read_complete_segment(folder: Path, number: int) -> tuple[Segment, list[Entr
     data = path.read_bytes()
     segment, entries = _read(folder, number, data)
     if segment.length != len(data):
-        raise _damaged(folder, number, segment.length)
+        raise _make_damage_error(folder, number, segment.length)
     return segment, entries
 
 
@@ -99,8 +99,8 @@ def read_last_segment(folder: Path, number: int, marked_length: int) -> tuple[Se
     """
     data = segment_path(folder, number).read_bytes()
     segment, entries = _read(folder, number, data)
-    if segment.length < max(marked_length, proven_length(data, segment.length)):
-        raise _damaged(folder, number, segment.length)
+    if segment.length < max(marked_length, infer_durable_length(data, segment.length)):
+        raise _make_damage_error(folder, number, segment.length)
     return segment, entries, len(data)
 
 
@@ -137,6 +137,6 @@ def _checksum(number: int, first_index: int, restarts: bool) -> int:
     return zlib.crc32(struct.pack("<QQQ", number, first_index, restarts))
 
 
-def _damaged(folder: Path, number: int, at: int) -> StorageDamaged:
+def _make_damage_error(folder: Path, number: int, at: int) -> StorageDamaged:
     what = f"the record at byte {at} is damaged, although it was durable"
     return StorageDamaged(segment_path(folder, number), what, folder.parent)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from .durable_file import read_sealed, rename_durably, unseal, write_sealed_chunks
+from .durable_file import read_checksummed, rename_durably, verify_checksummed, write_sealed_chunks
 from .errors import StorageDamaged
 from .record import NO_OP, Entry
 from .voter_set import VoterSet
@@ -33,7 +33,7 @@ class Snapshot(msgspec.Struct, frozen=True):
     state: memoryview
 
 
-def base_entry(header: SnapshotHeader) -> Entry:
+def make_snapshot_base_entry(header: SnapshotHeader) -> Entry:
     """Return the placeholder first entry of a log that follows the snapshot.
 
     Only its index and term matter: it is never applied.
@@ -49,16 +49,16 @@ def write_snapshot(path: Path, header: SnapshotHeader, state: Iterable[bytes]) -
 
 def read_snapshot(path: Path) -> Snapshot:
     """Read a snapshot file; blocks. Raises FileNotFoundError or StorageDamaged."""
-    return _decode(path, read_sealed(path, _MAGIC))
+    return _decode(path, read_checksummed(path, _MAGIC))
 
 
-def adopt_snapshot(path: Path, source: Path) -> Snapshot:
+def install_snapshot_file(path: Path, source: Path) -> Snapshot:
     """Validate the received file `source`, and durably install it as the snapshot file. Blocks.
 
     Raises:
         StorageDamaged: `source` is damaged.
     """
-    snapshot = _decode(source, unseal(source, source.read_bytes(), _MAGIC))
+    snapshot = _decode(source, verify_checksummed(source, source.read_bytes(), _MAGIC))
     rename_durably(source, path)
     return snapshot
 

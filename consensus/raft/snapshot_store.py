@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .durable_file import rename_durably
-from .snapshot import Snapshot, SnapshotHeader, adopt_snapshot, write_snapshot
+from .snapshot import Snapshot, SnapshotHeader, install_snapshot_file, write_snapshot
 
 
 class OutgoingSnapshot:
@@ -58,7 +58,7 @@ class IncomingSnapshot:
             StorageDamaged: the received file is damaged.
         """
         self._file.flush()
-        return adopt_snapshot(target, self._path)
+        return install_snapshot_file(target, self._path)
 
     def close(self) -> None:
         # Closing flushes the buffer, which fails on a full disk. The file is deleted anyway.
@@ -94,7 +94,7 @@ class SnapshotStore:
         """Durably install `path`, which the caller has validated, as the snapshot file. Blocks."""
         rename_durably(path, self.path)
 
-    def open_sending(self) -> OutgoingSnapshot | None:
+    def begin_sending(self) -> OutgoingSnapshot | None:
         """Begin a transfer to a follower; None if there is no snapshot."""
         return None if self.header is None else OutgoingSnapshot(self.path, self.header.index)
 

@@ -28,8 +28,8 @@ class StateTransfer(NodeView):
             ValueError: the state is damaged.
             OSError: the file cannot be written.
         """
-        core = self._running()
-        header, pieces = core.applied_header(), self._fsm.image()
+        core = self._require_running_core()
+        header, pieces = core.make_snapshot_header(), self._fsm.image()
         await trio.to_thread.run_sync(lambda: write_snapshot(path, header, pieces()))
         return header
 
@@ -45,7 +45,7 @@ class StateTransfer(NodeView):
             StorageDamaged, ValueError: the received file cannot be used.
             OSError: the disk fails. Errors of `receive` are raised too.
         """
-        core, path = self._running(), self._data_dir / "snapshot.replacing"
+        core, path = self._require_running_core(), self._data_dir / "snapshot.replacing"
         core.applying_held = True
         try:
             await receive(core.raftLastApplied, path)
@@ -55,7 +55,7 @@ class StateTransfer(NodeView):
             path.unlink(missing_ok=True)
             core.pump_soon()
 
-    def _running(self) -> Core:
+    def _require_running_core(self) -> Core:
         if self._core is None:
             raise NotRunning(f"the log of node {self.node_id} does not run")
         return self._core

@@ -23,7 +23,7 @@ from .journal import Journal
 from .journal_segments import SEGMENT_BYTES, JournalSegments, create_segments, open_segments
 from .one_file_journal import convert_one_file_journal
 from .record import NO_OP, Entry
-from .snapshot import Snapshot, base_entry, read_snapshot
+from .snapshot import Snapshot, make_snapshot_base_entry, read_snapshot
 from .snapshot_store import SnapshotStore
 from .voter_set import Identity, VoterHistory, VoterSet, decode_change, load_identity, save_identity
 from .votes import Votes, load_votes, save_votes
@@ -143,7 +143,7 @@ def _lock(data_dir: Path) -> int:
 def _open_locked(data_dir: Path, node_id: str, lock: int, segment_bytes: int) -> Storage:
     identity = _identity(data_dir, node_id)
     votes = load_votes(data_dir / "votes")
-    snapshot = _snapshot(data_dir / "snapshot")
+    snapshot = _read_snapshot_if_present(data_dir / "snapshot")
     convert_one_file_journal(data_dir, data_dir / "log", segment_bytes)
     segments, entries = open_segments(data_dir / "log", segment_bytes, votes.segment)
     segments.keep_newest = votes.save_segment_number
@@ -152,7 +152,7 @@ def _open_locked(data_dir: Path, node_id: str, lock: int, segment_bytes: int) ->
     except BaseException:
         segments.close()
         raise
-    voters = _voters(identity, snapshot, entries)
+    voters = _build_voter_history(identity, snapshot, entries)
     journal = Journal(segments, entries, votes.votes, votes.keep)
     return Storage(data_dir, lock, journal, voters, snapshot, identity)
 
@@ -170,7 +170,7 @@ def _identity(data_dir: Path, node_id: str) -> Identity:
     return identity
 
 
-def _snapshot(path: Path) -> Snapshot | None:
+def _read_snapshot_if_present(path: Path) -> Snapshot | None:
     try:
         return read_snapshot(path)
     except FileNotFoundError:
@@ -196,12 +196,12 @@ def _align_log_with_snapshot(
     if header.index <= last.index and entries[header.index - first.index].term == header.term:
         return entries
     # The node stopped after installing a leader's snapshot, but before resetting its log.
-    entries = [base_entry(header)]
+    entries = [make_snapshot_base_entry(header)]
     segments.restart(entries[0])
     return entries
 
 
-def _voters(identity: Identity, snapshot: Snapshot | None, entries: list[Entry]) -> VoterHistory:
+def _build_voter_history(identity: Identity, snapshot: Snapshot | None, entries: list[Entry]) -> VoterHistory:
     if snapshot is None:
         history = VoterHistory(entries[0].index, identity.voters)
     else:

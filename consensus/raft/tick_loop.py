@@ -11,7 +11,7 @@ from collections.abc import Callable
 import trio
 
 from .core import Core
-from .waiting import Alarm, Deadlines
+from .waiting import Deadlines, InterruptibleSleep
 
 
 class TickLoop:
@@ -20,7 +20,7 @@ class TickLoop:
     def __init__(self, core: Core, observe: Callable[[], None]) -> None:
         self._core = core
         self._observe = observe
-        self._alarm = Alarm()
+        self._alarm = InterruptibleSleep()
         self._deadlines = Deadlines()
         self._failure: Exception | None = None
         self._stepping_s = 0.0
@@ -39,7 +39,7 @@ class TickLoop:
                 continue
             await self._alarm.sleep(min(core.next_tick_s() - core.clock(), self._deadlines.expire()))
 
-    def kick(self) -> None:
+    def request_tick(self) -> None:
         """Request a tick in the next event loop iteration."""
         self._alarm.ring()
 
@@ -51,18 +51,18 @@ class TickLoop:
         """
         core = self._core
         if self._stepping_s > core.settings.step_slice_s:
-            self.kick()
+            self.request_tick()
             return
         try:
             self._tick()
         except Exception as error:
             # Let `run` raise the error, because it is unrelated to the caller's task.
             self._failure = error
-            self.kick()
+            self.request_tick()
         if core.wants_pump:
-            self.kick()
+            self.request_tick()
         elif core.news_due_s > core.clock():
-            self._alarm.ring_by(core.news_due_s)
+            self._alarm.wake_by(core.news_due_s)
 
     def flushed(self) -> None:
         """Handle a finished flush: on the leader, tick, because entries may now be committed.
@@ -76,7 +76,7 @@ class TickLoop:
         """Set the event `over` after `timeout_s`, unless it has been set by then."""
         deadline_s = self._core.clock() + timeout_s
         self._deadlines.add(deadline_s, over)
-        self._alarm.ring_by(deadline_s)
+        self._alarm.wake_by(deadline_s)
 
     def _tick(self) -> None:
         """Run one tick and then start the flush, so that the disk write overlaps with the messages sent."""

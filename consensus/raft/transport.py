@@ -16,7 +16,7 @@ from .durability import Durability
 from .journal import Journal
 from .library_types import Message, Node
 from .links import RaftLinks
-from .relays import Relays
+from .relays import RelayRoutes
 
 _DURABLE_MESSAGE_TYPES = frozenset({"response_vote", "request_vote"})
 """Message types that are held back until the sender's term and vote are durable."""
@@ -39,7 +39,7 @@ class RaftCoreView(Protocol):
 
 
 class LinkTransport(Transport):  # type: ignore[misc]
-    """Manages a Raft node's links and routes its messages. PySyncObj creates it through `transport_over`."""
+    """Manages a Raft node's links and routes its messages. PySyncObj creates it through `make_transport_factory`."""
 
     def __init__(self, links: RaftLinks, raft: RaftCoreView, others: set[Node]) -> None:
         super().__init__(raft, None, others)
@@ -51,7 +51,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         self._learners: set[str] = set()
         self._up: set[str] = set()
         self._hints: set[str] = set()
-        self.relays = Relays()
+        self.relays = RelayRoutes()
 
     @property
     def ready(self) -> bool:
@@ -72,7 +72,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             del self._guests[node.id]
         else:
             self._links.connect(node.id)
-        if self._reaches(node.id):
+        if self._is_reachable(node.id):
             self._onNodeConnected(node)
 
     def dropNode(self, node: Node) -> None:
@@ -90,8 +90,8 @@ class LinkTransport(Transport):  # type: ignore[misc]
         kind = message["type"]
         if kind == "next_node_idx" and not self._voters <= self._up:
             message["unlinked"] = sorted(self._voters - self._up)
-        if kind in _DURABLE_MESSAGE_TYPES or (kind == "next_node_idx" and self._promises_new_entries(message)):
-            self._raft.durability.hold(lambda: self._send_in_term(term, node, message))
+        if kind in _DURABLE_MESSAGE_TYPES or (kind == "next_node_idx" and self._acks_unsynced_entries(message)):
+            self._raft.durability.hold(lambda: self._send_if_term_unchanged(term, node, message))
             return True
         return self._route(node.id, message)
 
@@ -101,11 +101,11 @@ class LinkTransport(Transport):  # type: ignore[misc]
         envelope = {"type": "relay", "to": node_id, "body": message, "from_term": message["from_term"]}
         return self._links.send(relay, envelope)
 
-    def _promises_new_entries(self, message: Message) -> bool:
+    def _acks_unsynced_entries(self, message: Message) -> bool:
         # Heartbeat responses cover only durable entries, so a follower can send them during an fdatasync.
         return bool(message["success"]) and message["next_node_idx"] - 1 > self._raft.journal.durable_index
 
-    def _send_in_term(self, term: int, node: Node, message: Message) -> None:
+    def _send_if_term_unchanged(self, term: int, node: Node, message: Message) -> None:
         if self._raft.raftCurrentTerm == term:
             self._route(node.id, message)
 
@@ -130,7 +130,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             return
         self.hear(node)
         self._learners.add(node.id)
-        if self._reaches(node.id) and node not in self._raft.readonlyNodes:
+        if self._is_reachable(node.id) and node not in self._raft.readonlyNodes:
             self._onReadonlyNodeConnected(node)
 
     def hint(self, voters: set[str]) -> None:
@@ -142,9 +142,9 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def reachable(self) -> set[str]:
         """Return the voters and hinted nodes that are reachable, directly or through a relay."""
-        return {node_id for node_id in self._voters | self._hints if self._reaches(node_id)}
+        return {node_id for node_id in self._voters | self._hints if self._is_reachable(node_id)}
 
-    def expire_guests(self, now_s: float, silence_s: float) -> None:
+    def expire_silent_non_voters(self, now_s: float, silence_s: float) -> None:
         """Forget guests that have been silent for more than `silence_s`."""
         for node_id in [guest for guest, heard_s in self._guests.items() if now_s - heard_s > silence_s]:
             del self._guests[node_id]
@@ -184,7 +184,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             if node_id not in self._up:
                 self._onNodeDisconnected(Node(node_id))
 
-    def _reaches(self, node_id: str) -> bool:
+    def _is_reachable(self, node_id: str) -> bool:
         return node_id in self._up or node_id in self.relays.by_target
 
     # Events of the links.
@@ -203,11 +203,11 @@ class LinkTransport(Transport):  # type: ignore[misc]
     def link_down(self, node_id: str) -> None:
         self._up.discard(node_id)
         self.expire_routes()
-        if not self._reaches(node_id):
+        if not self._is_reachable(node_id):
             self._onNodeDisconnected(Node(node_id))
 
 
-def transport_over(links: RaftLinks) -> Callable[[Any, Node, set[Node]], LinkTransport]:
+def make_transport_factory(links: RaftLinks) -> Callable[[Any, Node, set[Node]], LinkTransport]:
     """Return a factory of `LinkTransport`s on `links`, to pass to SyncObj as `transportClass`."""
 
     def make(raft: Any, _self_node: Node, others: set[Node]) -> LinkTransport:

@@ -39,7 +39,7 @@ class NodeView:
 
     @property
     def leadership(self) -> Leadership:
-        """Leader, term, role and voters as one value; see `wait_leadership`."""
+        """Leader, term, role and voters as one value; see `wait_leadership_change`."""
         return self._leadership
 
     @property
@@ -89,7 +89,7 @@ class NodeView:
         """Return the voter that relays to `node_id`, or None if the link is direct or there is no route."""
         return None if self._core is None else self._core.transport.relays.by_target.get(node_id)
 
-    def list_missing_voters(self) -> list[str]:
+    def list_unreachable_voters(self) -> list[str]:
         """Return the other voters that this node cannot reach, either directly or through a relay."""
         core = self._core
         if core is None:
@@ -126,7 +126,7 @@ class NodeView:
             storage_full=core.storage_full,
         )
 
-    def take_reversions(self) -> dict[str, str]:
+    def pop_log_reversions(self) -> dict[str, str]:
         """Return and clear the nodes whose log was found to have reverted to an earlier state, with the evidence."""
         if self._core is None:
             return {}

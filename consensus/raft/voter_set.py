@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from .durable_file import read_sealed, write_sealed
+from .durable_file import read_checksummed, write_checksummed
 from .errors import StorageDamaged
 from .record import MEMBERSHIP
 
@@ -31,7 +31,7 @@ class VoterChange(msgspec.Struct, frozen=True, array_like=True):
     voters: VoterSet
 
 
-def change_voters(voters: VoterSet, kind: Literal["add", "rem"], node_id: str) -> VoterChange | None:
+def make_voter_change(voters: VoterSet, kind: Literal["add", "rem"], node_id: str) -> VoterChange | None:
     """Return the change that adds or removes `node_id`, or None if it is a no-op or removes the last voter."""
     if (node_id in voters) == (kind == "add"):
         return None
@@ -101,12 +101,12 @@ class Identity(msgspec.Struct, frozen=True):
 
 def save_identity(path: Path, identity: Identity) -> None:
     """Durably write the identity file. Blocks."""
-    write_sealed(path, _MAGIC, [msgspec.msgpack.encode(identity)])
+    write_checksummed(path, _MAGIC, [msgspec.msgpack.encode(identity)])
 
 
 def load_identity(path: Path) -> Identity:
     """Read the identity file. Blocks, and raises `FileNotFoundError` or `StorageDamaged`."""
     try:
-        return msgspec.msgpack.decode(read_sealed(path, _MAGIC), type=Identity)
+        return msgspec.msgpack.decode(read_checksummed(path, _MAGIC), type=Identity)
     except msgspec.DecodeError as error:
         raise StorageDamaged(path, f"it cannot be read ({error})") from error

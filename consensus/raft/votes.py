@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from .durable_file import read_sealed, write_sealed
+from .durable_file import read_checksummed, write_checksummed
 from .errors import StorageDamaged
 
 _MAGIC = b"HMVOTES1"
@@ -54,7 +54,7 @@ class VoteFile:
 
     def _save(self, votes: Votes, segment: int) -> None:
         content = _StoredVotes(votes.term, votes.voted_for, segment)
-        write_sealed(self._path, _MAGIC, [msgspec.msgpack.encode(content)])
+        write_checksummed(self._path, _MAGIC, [msgspec.msgpack.encode(content)])
 
 
 def save_votes(path: Path, votes: Votes) -> None:
@@ -71,7 +71,7 @@ def load_votes(path: Path) -> VoteFile:
         StorageDamaged: the file is missing or corrupt.
     """
     try:
-        content = msgspec.msgpack.decode(read_sealed(path, _MAGIC), type=_StoredVotes)
+        content = msgspec.msgpack.decode(read_checksummed(path, _MAGIC), type=_StoredVotes)
         return VoteFile(path, Votes(content.term, content.voted_for), content.segment)
     except FileNotFoundError:
         raise StorageDamaged(path, "the file with this node's votes is missing") from None

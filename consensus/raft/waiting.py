@@ -34,7 +34,7 @@ class WaitableCounter:
         await event.wait()
 
 
-class Alarm:
+class InterruptibleSleep:
     """An interruptible sleep for one task: other code can end it or bring its deadline forward."""
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class Alarm:
         """End the current sleep, or the next one if the task is awake."""
         self._rung.set()
 
-    def ring_by(self, deadline_s: float) -> None:
+    def wake_by(self, deadline_s: float) -> None:
         """End the current sleep no later than `deadline_s`, on trio's clock."""
         if deadline_s < self._scope.deadline:
             self._scope.deadline = deadline_s

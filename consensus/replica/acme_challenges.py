@@ -34,19 +34,19 @@ class AcmeChallenges:
         token = path.removeprefix(PREFIX)
         if not _TOKEN.fullmatch(token):
             return None
-        found = self._map_responses().get(token)
+        found = self._get_responses_by_token().get(token)
         if found is not None or self._waiting >= MAX_WAITING:
             return found
         self._waiting += 1
         try:
             with trio.move_on_after(WAIT_S):
-                while (found := self._map_responses().get(token)) is None:
+                while (found := self._get_responses_by_token().get(token)) is None:
                     await self._fsm.watch.wait_past(self._fsm.watch.index)
         finally:
             self._waiting -= 1
         return found
 
-    def _map_responses(self) -> dict[str, str]:
+    def _get_responses_by_token(self) -> dict[str, str]:
         """Return the challenge responses of all pending certificate orders, by token."""
         certificates = self._fsm.state.certificates
         if certificates is not self._certificates:

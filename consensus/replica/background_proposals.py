@@ -47,7 +47,7 @@ class ProposalAttempt(Struct, frozen=True):
         return self.is_answered and not self.is_refused
 
 
-async def try_command(proposer: Proposer, command: AnyCommand) -> ProposalAttempt:
+async def try_propose(proposer: Proposer, command: AnyCommand) -> ProposalAttempt:
     """Propose a command once, and return the result instead of raising consensus errors."""
     try:
         outcome = (await proposer.propose(command)).outcome
@@ -60,7 +60,7 @@ async def try_command(proposer: Proposer, command: AnyCommand) -> ProposalAttemp
     return ProposalAttempt(outcome)
 
 
-async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bool:
+async def try_propose_all(proposer: Proposer, commands: Iterable[AnyCommand]) -> bool:
     """Propose commands in order, and return whether all were accepted.
 
     A refused command does not stop the others. If a command gets no response, the rest are skipped, because each would
@@ -68,7 +68,7 @@ async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bo
     """
     are_accepted = True
     for command in commands:
-        attempt = await try_command(proposer, command)
+        attempt = await try_propose(proposer, command)
         if not attempt.is_answered:
             return False
         are_accepted = are_accepted and attempt.is_accepted
@@ -77,6 +77,6 @@ async def try_commands(proposer: Proposer, commands: Iterable[AnyCommand]) -> bo
 
 async def retry_until_committed(proposer: Proposer, command: AnyCommand) -> AnyOutcome:
     """Retry a command until it is committed, and return its outcome. The command must be idempotent."""
-    while (outcome := (await try_command(proposer, command)).outcome) is None:  # noqa: ASYNC110
+    while (outcome := (await try_propose(proposer, command)).outcome) is None:  # noqa: ASYNC110
         await trio.sleep(RETRY_S)
     return outcome

@@ -1,7 +1,7 @@
 """The history of the last 10,000 cluster events.
 
 It is identical on every node, so a client can resume reading on another node. Each reader holds only a position, so a
-slow reader delays nobody. A reader that falls too far behind gets a `Gap` in place of the discarded events.
+slow reader delays nobody. A reader that falls too far behind gets a `EventGap` in place of the discarded events.
 """
 
 from __future__ import annotations
@@ -16,29 +16,29 @@ from consensus.model.event import Event, EventPosition
 MAX_RETAINED_EVENTS = 10_000
 
 
-class Gap(Struct, frozen=True):
+class EventGap(Struct, frozen=True):
     """Marks that the events after `after`, up to and including `until`, have been discarded."""
 
     after: EventPosition
     until: EventPosition
 
 
-class History(Struct, frozen=True):
+class EventHistory(Struct, frozen=True):
     """A snapshot of the event log: the retained events, and the position of the last discarded one, if any."""
 
     events: tuple[Event, ...] = ()
     forgotten: EventPosition | None = None
 
     @classmethod
-    def from_events(cls, events: Sequence[Event], forgotten: tuple[int, int] | None) -> History:
+    def from_events(cls, events: Sequence[Event], forgotten: tuple[int, int] | None) -> EventHistory:
         return cls(tuple(events), None if forgotten is None else EventPosition(*forgotten))
 
 
 class EventLog:
     """The history of events. The state machine appends to it, and clients read it from a position."""
 
-    def __init__(self, history: History | None = None, *, remembered: int = MAX_RETAINED_EVENTS) -> None:
-        history = history or History()
+    def __init__(self, history: EventHistory | None = None, *, remembered: int = MAX_RETAINED_EVENTS) -> None:
+        history = history or EventHistory()
         self._remembered = remembered
         self._events = list(history.events)
         self._forgotten = history.forgotten
@@ -54,11 +54,11 @@ class EventLog:
         self._forgotten = self._events[count - 1].position
         del self._events[:count]
 
-    def freeze(self) -> History:
+    def freeze(self) -> EventHistory:
         excess = len(self._events) - self._remembered
         if excess > 0:
             self._forget(excess)
-        return History(tuple(self._events), self._forgotten)
+        return EventHistory(tuple(self._events), self._forgotten)
 
     @property
     def newest(self) -> EventPosition:
@@ -71,9 +71,9 @@ class EventLog:
         """The position just before the oldest retained event."""
         return self._forgotten or EventPosition(0, 0)
 
-    def read_after(self, position: EventPosition, *, most: int = 500) -> list[Event] | Gap:
-        """Return up to `most` events after `position`, or a `Gap` if the next events were already discarded."""
+    def read_after(self, position: EventPosition, *, most: int = 500) -> list[Event] | EventGap:
+        """Return up to `most` events after `position`, or a `EventGap` if the next events were already discarded."""
         if self._forgotten is not None and position < self._forgotten:
-            return Gap(position, self._forgotten)
+            return EventGap(position, self._forgotten)
         start = bisect_right(self._events, position, key=lambda event: event.position)
         return self._events[start : start + most]

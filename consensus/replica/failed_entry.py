@@ -35,15 +35,15 @@ class FailedEntry(Struct, frozen=True, kw_only=True):
         return f"cannot apply entry {self.index} ({self.command}): {self.error}"
 
 
-class _Tag(Struct, frozen=True):
+class _CommandTag(Struct, frozen=True):
     type: str
 
 
-class _Head(Struct, frozen=True):
+class _EntryHeader(Struct, frozen=True):
     """The id and command type of an entry, which can be decoded even if the command's fields are invalid."""
 
     id: CommandId
-    command: _Tag
+    command: _CommandTag
 
 
 def describe_failure(index: int, entry: Entry | bytes, error: Exception) -> FailedEntry:
@@ -67,7 +67,7 @@ def describe_failure(index: int, entry: Entry | bytes, error: Exception) -> Fail
 
 def _read_head(data: bytes) -> tuple[CommandId | None, str]:
     try:
-        head = msgspec.msgpack.decode(data, type=_Head)
+        head = msgspec.msgpack.decode(data, type=_EntryHeader)
     except msgspec.DecodeError:
         return None, "unknown command"
     return head.id, head.command.type[:_NAME_LENGTH]

@@ -68,7 +68,7 @@ def add(rows: int, row: int) -> int:
     return (rows + row) % _MODULUS
 
 
-def update_row_sum(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
+def update_row_hash_sum(rows: int, before: State, after: State, written: Iterable[tuple[str, Any]]) -> int:
     """Return the row hash sum of `after`, given the sum `rows` of `before` and the keys of the `written` rows."""
     for table, key in written:
         old, new = find_row(before, table, key), find_row(after, table, key)
@@ -81,7 +81,7 @@ def update_row_sum(rows: int, before: State, after: State, written: Iterable[tup
     return rows % _MODULUS
 
 
-def sum_rows(state: State, tables: Iterable[str]) -> int:
+def sum_row_hashes(state: State, tables: Iterable[str]) -> int:
     """Compute the hash sum of all rows in `tables` from scratch.
 
     This is slow, and meant only for a state that was not built by applying entries.

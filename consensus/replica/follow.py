@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from consensus.model.event import Event, EventId, EventPosition
-from consensus.replica.events import Gap
+from consensus.replica.events import EventGap
 from consensus.replica.state_machine import StateMachine
 
 
@@ -14,11 +14,11 @@ def format_event_id(fsm: StateMachine, position: EventPosition) -> str:
     return str(EventId("" if cluster is None else cluster.epoch, position))
 
 
-def resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
+def find_resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
     """Return the position at which to resume after the event id `since`, or the latest position if it is None.
 
     An id from another cluster epoch belongs to a different history. The stream then starts with all retained events,
-    preceded by a `Gap` if older ones were discarded.
+    preceded by a `EventGap` if older ones were discarded.
 
     Raises:
         ValueError: `since` is not an event id.
@@ -32,15 +32,15 @@ def resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
     return known.position
 
 
-async def follow(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | Gap]:
-    """Yield all events after `position`, forever. A `Gap` stands in for events that were already discarded.
+async def follow(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | EventGap]:
+    """Yield all events after `position`, forever. A `EventGap` stands in for events that were already discarded.
 
     Close the stream after use, with `contextlib.aclosing`.
     """
     while True:
         index = fsm.watch.index
         news = fsm.events.read_after(position)
-        if isinstance(news, Gap):
+        if isinstance(news, EventGap):
             yield news
             position = news.until
             continue

@@ -12,14 +12,14 @@ from msgspec import Struct
 from consensus.apply.draft import Draft
 from consensus.commands import StoreResponses
 from consensus.log.entry import Entry
-from consensus.model.origin import scope_key
+from consensus.model.origin import scope_idempotency_key
 from consensus.store.state import State
 
 MAX_KEPT = 512
 KEPT_S = 900.0
 
 
-class Transition(Struct, frozen=True):
+class StateTransition(Struct, frozen=True):
     before: State
     after: State
     time_s: float
@@ -32,9 +32,9 @@ class PendingResponses:
     """
 
     def __init__(self) -> None:
-        self._kept: dict[str, Transition] = {}
+        self._kept: dict[str, StateTransition] = {}
 
-    def find(self, key: str) -> Transition | None:
+    def find(self, key: str) -> StateTransition | None:
         return self._kept.get(key)
 
     def track(self, entry: Entry, draft: Draft) -> None:
@@ -44,9 +44,9 @@ class PendingResponses:
         """
         kept, origin = self._kept, entry.origin
         if origin is not None and origin.once is not None and origin.once.context:
-            key = scope_key(origin.user_id, origin.once.key)
+            key = scope_idempotency_key(origin.user_id, origin.once.key)
             if ("once", key) in draft.written:
-                kept[key] = Transition(draft.before, draft.state, entry.time_s)
+                kept[key] = StateTransition(draft.before, draft.state, entry.time_s)
         elif isinstance(entry.command, StoreResponses):
             for row in entry.command.responses:
                 kept.pop(row.key, None)

@@ -19,9 +19,9 @@ from consensus.apply.origin import OVERTAKEN
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId, Entry, encode_checked
 from consensus.log.errors import OutcomeUnknown, StorageFull, Unavailable
-from consensus.log.features import PREMISES, compute_level
+from consensus.log.features import PREMISES, compute_required_level
 from consensus.model.origin import Guard, Origin
-from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_level
+from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_feature_level
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 
@@ -33,7 +33,7 @@ _NO_OP_ORIGIN = Origin(user_id="", address="", action="", premises=(Guard("apps"
 """A request origin whose precondition always fails, so that its entry is refused (`OVERTAKEN`) and changes nothing."""
 
 
-class Committed(Struct, frozen=True):
+class CommittedCommand(Struct, frozen=True):
     """The outcome of a command, and the log index at which it was applied.
 
     Refused commands are in the log too, except for a command that needs a higher feature level or could not be decoded:
@@ -51,7 +51,7 @@ class Committed(Struct, frozen=True):
 class Proposer(Protocol):
     """The interface through which the API, the orchestrator and the agent change the replicated state."""
 
-    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         """Propose `command`, and return once this node has applied it.
 
         Raises:
@@ -76,7 +76,7 @@ class UserProposer(Protocol):
         timeout_s: float = 10.0,
         origin: Origin | None = None,
         still_leads: Callable[[], bool] | None = None,
-    ) -> Committed: ...
+    ) -> CommittedCommand: ...
 
 
 class NotAccepted(Exception):
@@ -95,7 +95,7 @@ Raises `NotAccepted`.
 """
 
 
-def _encode(entry: Entry) -> list[bytes] | Refusal:
+def _encode_or_refuse(entry: Entry) -> list[bytes] | Refusal:
     """Encode a command as log entries, or return a refusal if the encoding would not be decodable."""
     try:
         return encode_checked(entry)
@@ -105,12 +105,12 @@ def _encode(entry: Entry) -> list[bytes] | Refusal:
         return invalid(str(error))
 
 
-class _Waiter:
+class _PendingProposal:
     def __init__(self, *, wants_state: bool) -> None:
         self.wants_state = wants_state
         self.answered: trio.Event | None = None
         """Created only when needed: on the leader, the outcome is already there when the attempt returns."""
-        self.answer: Committed | None = None
+        self.answer: CommittedCommand | None = None
 
 
 class ClusterProposer:
@@ -139,17 +139,17 @@ class ClusterProposer:
         self._session = session
         self._leader_wait_s = leader_wait_s
         self._last_number = 0
-        self._waiters: dict[int, _Waiter] = {}
+        self._waiters: dict[int, _PendingProposal] = {}
         """Pending proposals by command number, in ascending order."""
         self._slots = trio.Semaphore(MAX_OUTSTANDING)
-        fsm.on_outcome(self._on_outcome)
+        fsm.add_outcome_listener(self._on_outcome)
 
     def _on_outcome(self, command_id: CommandId, index: int, outcome: AnyOutcome) -> None:
         if command_id.session != self._session:
             return
         waiter = self._waiters.get(command_id.number)
         if waiter is not None and waiter.answer is None:
-            waiter.answer = Committed(index, outcome, self._fsm.state if waiter.wants_state else None)
+            waiter.answer = CommittedCommand(index, outcome, self._fsm.state if waiter.wants_state else None)
             if waiter.answered is not None:
                 waiter.answered.set()
 
@@ -160,10 +160,10 @@ class ClusterProposer:
         timeout_s: float = 10.0,
         origin: Origin | None = None,
         still_leads: Callable[[], bool] | None = None,
-    ) -> Committed:
-        level, agreed = compute_level(command, origin), self._fsm.state.feature_level
+    ) -> CommittedCommand:
+        level, agreed = compute_required_level(command, origin), self._fsm.state.feature_level
         if level > agreed:
-            return Committed(self._fsm.index, refuse_level(agreed, level))
+            return CommittedCommand(self._fsm.index, refuse_feature_level(agreed, level))
         # Avoid `async with`, which costs an event loop iteration even if a slot is free.
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._slots.value:
@@ -172,7 +172,7 @@ class ClusterProposer:
             await self._slots.acquire()
         self._last_number += 1
         number = self._last_number
-        waiter = self._waiters[number] = _Waiter(wants_state=origin is not None)
+        waiter = self._waiters[number] = _PendingProposal(wants_state=origin is not None)
         try:
             entry = Entry(
                 id=CommandId(self._session, number),
@@ -182,29 +182,34 @@ class ClusterProposer:
                 origin=origin,
                 level=level,
             )
-            pieces = _encode(entry)
+            pieces = _encode_or_refuse(entry)
             if isinstance(pieces, Refusal):
                 await trio.lowlevel.checkpoint()
-                return Committed(self._fsm.index, pieces)
+                return CommittedCommand(self._fsm.index, pieces)
             if still_leads is not None:
-                return await self._try_as_leader(waiter, entry, pieces, timeout_s, still_leads)
+                return await self._propose_without_forwarding(waiter, entry, pieces, timeout_s, still_leads)
             return await self._retry_until_applied(waiter, pieces, timeout_s)
         finally:
             del self._waiters[number]
             self._slots.release()
 
-    async def _try_as_leader(
-        self, waiter: _Waiter, entry: Entry, pieces: list[bytes], timeout_s: float, still_leads: Callable[[], bool]
-    ) -> Committed:
+    async def _propose_without_forwarding(
+        self,
+        waiter: _PendingProposal,
+        entry: Entry,
+        pieces: list[bytes],
+        timeout_s: float,
+        still_leads: Callable[[], bool],
+    ) -> CommittedCommand:
         # Multi-entry commands are rejected, because the term could change between two of their entries.
         if self._submit_here is None or len(pieces) > 1 or not still_leads():
-            return Committed(self._fsm.index, OVERTAKEN)
+            return CommittedCommand(self._fsm.index, OVERTAKEN)
         start_s = trio.current_time()
         try:
             await self._submit_here(pieces, timeout_s)
         except NotAccepted as error:
             if waiter.answer is None and not error.ambiguous:
-                return Committed(self._fsm.index, OVERTAKEN)
+                return CommittedCommand(self._fsm.index, OVERTAKEN)
         if waiter.answer is not None:
             return waiter.answer
         # Resolve the unknown outcome by proposing a no-op with the same id to the next leader. Whichever of the two
@@ -213,8 +218,8 @@ class ClusterProposer:
         return await self._retry_until_applied(waiter, encode_checked(void), timeout_s, sent_at_s=start_s)
 
     async def _retry_until_applied(
-        self, waiter: _Waiter, pieces: list[bytes], timeout_s: float, *, sent_at_s: float | None = None
-    ) -> Committed:
+        self, waiter: _PendingProposal, pieces: list[bytes], timeout_s: float, *, sent_at_s: float | None = None
+    ) -> CommittedCommand:
         """Retry the submission until the command has an outcome.
 
         `sent_at_s` is the start time of an earlier attempt whose outcome is unknown, if there was one.
@@ -265,16 +270,16 @@ class LocalProposer:
         timeout_s: float = 10.0,
         origin: Origin | None = None,
         still_leads: Callable[[], bool] | None = None,
-    ) -> Committed:
+    ) -> CommittedCommand:
         await trio.lowlevel.checkpoint()
         if still_leads is not None and not still_leads():
-            return Committed(self._fsm.index, OVERTAKEN)
+            return CommittedCommand(self._fsm.index, OVERTAKEN)
         self._number += 1
         entry = Entry(id=CommandId(self._session, self._number), time_s=self._now_s(), command=command, origin=origin)
-        pieces = _encode(entry)
+        pieces = _encode_or_refuse(entry)
         if isinstance(pieces, Refusal):
-            return Committed(self._fsm.index, pieces)
+            return CommittedCommand(self._fsm.index, pieces)
         outcome: Any = None
         for piece in pieces:
             outcome = self._fsm.apply(self._fsm.index + 1, piece)
-        return Committed(self._fsm.index, outcome, None if origin is None else self._fsm.state)
+        return CommittedCommand(self._fsm.index, outcome, None if origin is None else self._fsm.state)

@@ -33,8 +33,8 @@ from consensus.model.node import RemovedNode
 from consensus.model.operation import Operation
 from consensus.model.user import User
 from consensus.queries.network.isolation_needs import find_unguarded
-from consensus.replica.events import History
-from consensus.replica.fingerprint import Fingerprint, sum_rows
+from consensus.replica.events import EventHistory
+from consensus.replica.fingerprint import Fingerprint, sum_row_hashes
 from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
 
 NEW_CLUSTER_FIELDS = (
@@ -104,7 +104,7 @@ def restore_image(
     restore.forget_cluster(draft)
     backup_policy.forget_cluster(draft)
     # Cancel pending reboots, which would otherwise hit new nodes that reuse the old names.
-    reboot.forget(draft)
+    reboot.delete_last_reboot(draft)
     for operation_id in image.state.operations:
         draft.delete(Operation, operation_id)
     address.suspend_all(draft)
@@ -113,17 +113,17 @@ def restore_image(
         if known is not None:
             admin = replace(known, password_hash=admin.password_hash, role=admin.role)
         draft.put(admin)
-        second_factor.forget(draft, admin.id)
-        users.revoke_keys(draft, users.find_keys(draft.state, admin.id))
+        second_factor.delete_user_factor(draft, admin.id)
+        users.revoke_keys(draft, users.find_api_key_ids(draft.state, admin.id))
     if prepare is not None:
         prepare(draft)
-    ownership.track(draft)
+    ownership.update_owners_after_entry(draft)
     newest = image.history.events[-1].position if image.history.events else image.history.forgotten
     return StateSnapshot(
         index=index,
-        fingerprint=Fingerprint(sum_rows(draft.state, KEYED_TABLES)),
+        fingerprint=Fingerprint(sum_row_hashes(draft.state, KEYED_TABLES)),
         state=draft.state,
         sessions=[],
         parts=[],
-        history=History((), newest),
+        history=EventHistory((), newest),
     )

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import force_setattr
 
-from consensus.log.struct_fields import find_structs, list_fields, may_contain, walk_structs
+from consensus.log.struct_fields import contains_matching_struct, find_structs, list_fields, walk_structs
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment
 from consensus.model.job import JobSpec
@@ -40,7 +40,7 @@ def encode_stored(value: Any) -> bytes:
     return _encoder.encode(_shorten_headers(value))
 
 
-def prepare_encoding() -> None:
+def precompute_encoding_plans() -> None:
     """Precompute the encoding plans of all row and outcome types.
 
     Doing it on first use would block the event loop for 20 ms.
@@ -78,7 +78,7 @@ def _encoding_plan(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
 
     The fields are returned as (name, default) pairs.
     """
-    holders = [field for field in list_fields(kind) if may_contain(field.structs, _needs_short_header)]
+    holders = [field for field in list_fields(kind) if contains_matching_struct(field.structs, _needs_short_header)]
     return _needs_short_header(kind), [(field.name, field.default) for field in holders]
 
 

@@ -14,7 +14,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import DeleteApp, DeleteJob
 from consensus.log.entry import CommandId
 from consensus.model.namespace import DEFAULT, qualified
-from consensus.replica.fingerprint import sum_rows
+from consensus.replica.fingerprint import sum_row_hashes
 from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.tables import TABLES
@@ -38,7 +38,7 @@ Rows of other tables represent stored data or machines, or other rows depend on 
 """
 
 
-def find_key(image: StateSnapshot, table: str, name: str) -> str | None:
+def find_row_key(image: StateSnapshot, table: str, name: str) -> str | None:
     """Return the key of the row `name` in a `DROPPABLE_TABLES` table, or None. Also tries the default namespace."""
     rows = getattr(image.state, table)
     return next((key for key in (name, qualified(DEFAULT, name)) if key in rows), None)
@@ -53,7 +53,7 @@ def remove_row(image: StateSnapshot, table: str, key: str) -> StateSnapshot:
     if table not in DROPPABLE_TABLES:
         raise ValueError(f"expected one of the tables {', '.join(DROPPABLE_TABLES)}, got {table!r}")
     rows = getattr(image.state, table)
-    key = find_key(image, table, key) or key
+    key = find_row_key(image, table, key) or key
     if key not in rows:
         known = ", ".join(sorted(rows)[:_KEYS_SHOWN]) + (", …" if len(rows) > _KEYS_SHOWN else "")
         raise ValueError(f"the table {table} has no row {key!r}; it has {known or 'no rows'}")
@@ -65,4 +65,4 @@ def remove_row(image: StateSnapshot, table: str, key: str) -> StateSnapshot:
     else:
         draft.delete(TABLES[table].row, key)
     state = rebuild_indexes(draft.state)
-    return replace(image, state=state, fingerprint=replace(image.fingerprint, rows=sum_rows(state, KEYED_TABLES)))
+    return replace(image, state=state, fingerprint=replace(image.fingerprint, rows=sum_row_hashes(state, KEYED_TABLES)))

@@ -23,7 +23,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
 from consensus.model.event import Event
 from consensus.outcomes import AnyOutcome
-from consensus.replica.events import History
+from consensus.replica.events import EventHistory
 from consensus.replica.fingerprint import HASH_BYTES, Fingerprint, add, encode_row, hash_row
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
@@ -64,10 +64,10 @@ class StateSnapshot(Struct, frozen=True, kw_only=True):
     state: State
     sessions: list[SessionRecord]
     parts: list[Part]
-    history: History
+    history: EventHistory
 
 
-class _Head(Struct, frozen=True):
+class _SnapshotHeader(Struct, frozen=True):
     schema: int
     index: int
     forgotten: tuple[int, int] | None
@@ -106,7 +106,7 @@ def encode(image: StateSnapshot) -> Iterator[bytes]:
     Raises `StateDamaged` after the last chunk if the rows do not match the fingerprint.
     """
     forgotten, expected = image.history.forgotten, image.fingerprint
-    head = _Head(
+    head = _SnapshotHeader(
         SCHEMA,
         image.index,
         None if forgotten is None else (forgotten.index, forgotten.number),
@@ -117,7 +117,7 @@ def encode(image: StateSnapshot) -> Iterator[bytes]:
     yield _encode_chunk("head", msgspec.msgpack.encode(head))
     actual = 0
     for table, rows in _encode_tables(image):
-        for chunk in _split_rows(rows):
+        for chunk in _group_rows_into_chunks(rows):
             if table in _FINGERPRINTED:
                 for row in chunk:
                     actual = add(actual, hash_row(table, row))
@@ -126,7 +126,7 @@ def encode(image: StateSnapshot) -> Iterator[bytes]:
         raise StateDamaged(f"the state at index {image.index} does not match its fingerprint")
 
 
-def _split_rows(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
+def _group_rows_into_chunks(rows: Iterable[bytes]) -> Iterator[list[bytes]]:
     """Group encoded rows into chunks."""
     chunk: list[bytes] = []
     size = 0
@@ -159,7 +159,7 @@ def _split_chunks(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
         at += length
 
 
-def _sort_keys(keys: Iterable[K]) -> Iterator[K]:
+def _order_keys_stably(keys: Iterable[K]) -> Iterator[K]:
     """Yield the keys in an order that is the same on all nodes.
 
     Sorting 300,000 keys at once would block the event loop for 0.2 s, so they are sorted in buckets.
@@ -184,7 +184,7 @@ def _encode_tables(image: StateSnapshot) -> Iterator[tuple[str, Iterator[bytes]]
 
 
 def _encode_rows(table: str, rows: Map[Any, Any]) -> Iterator[bytes]:
-    return (encode_row(table, key, rows[key]) for key in _sort_keys(rows))
+    return (encode_row(table, key, rows[key]) for key in _order_keys_stably(rows))
 
 
 def decode_row(table: str, data: bytes | memoryview | msgspec.Raw) -> Any:
@@ -206,11 +206,11 @@ def decode(data: bytes | memoryview) -> StateSnapshot:
     table, body = next(pieces, ("", memoryview(b"")))
     if table != "head":
         raise ValueError("not a snapshot: it has no head")
-    head = msgspec.msgpack.decode(body, type=_Head)
+    head = msgspec.msgpack.decode(body, type=_SnapshotHeader)
     if head.schema > SCHEMA:
         raise ValueError(f"the snapshot has schema {head.schema}, this version knows {SCHEMA}: upgrade this node")
     if head.level > features.LEVEL:
-        raise ValueError(features.describe_unknown_level(head.level, "the snapshot"))
+        raise ValueError(features.describe_unsupported_level(head.level, "the snapshot"))
     rows: dict[str, list[Any]] = {name: [] for name in _ROW_TYPES}
     actual = 0
     for table, body in pieces:
@@ -235,5 +235,5 @@ def decode(data: bytes | memoryview) -> StateSnapshot:
         state=rebuild_indexes(state),
         sessions=rows["sessions"],
         parts=rows["parts"],
-        history=History.from_events(rows["events"], head.forgotten),
+        history=EventHistory.from_events(rows["events"], head.forgotten),
     )

@@ -18,13 +18,13 @@ from msgspec import Struct
 from consensus.apply.draft import Draft
 from consensus.apply.origin import apply_entry
 from consensus.log.entry import CommandId, Entry, Part, decode, decode_entry
-from consensus.outcomes import AnyOutcome, Done, conflict, refuse_level
+from consensus.outcomes import AnyOutcome, Done, conflict, refuse_feature_level
 from consensus.replica import snapshot
 from consensus.replica.events import EventLog
 from consensus.replica.failed_entry import FailedEntry, describe_failure
-from consensus.replica.fingerprint import Fingerprint, update_row_sum
+from consensus.replica.fingerprint import Fingerprint, update_row_hash_sum
 from consensus.replica.pending_responses import PendingResponses
-from consensus.replica.watch import Watch
+from consensus.replica.watch import AppliedIndexWatch
 from consensus.steps import Steps, run_steps
 from consensus.store.state import State, free_in_chunks
 
@@ -36,7 +36,7 @@ CHECKPOINTS_KEPT = 256
 """Number of fingerprint checkpoints kept: enough to compare with nodes up to 25,600 entries behind."""
 
 
-class _Session(Struct):
+class _ProposerSession(Struct):
     last_used_s: float
     answered_below: int = 1
     answers: dict[int, AnyOutcome] = {}
@@ -53,7 +53,7 @@ WrittenRows = Mapping[tuple[str, Any], None]
 """The rows that an entry wrote, as an ordered set of (table, key)."""
 
 
-def _notify(listeners: Iterable[Callable[..., None]], *arguments: Any) -> None:
+def _call_listeners(listeners: Iterable[Callable[..., None]], *arguments: Any) -> None:
     """Call each listener, logging its errors. Listeners cannot change the state, so the replica continues."""
     for listener in listeners:
         try:
@@ -63,7 +63,7 @@ def _notify(listeners: Iterable[Callable[..., None]], *arguments: Any) -> None:
             log.error("state_listener_failed", listener=getattr(listener, "__qualname__", "?"), exc_info=error)
 
 
-def _refuse_image(fault: str) -> Iterator[bytes]:
+def _raise_incomplete_state(fault: str) -> Iterator[bytes]:
     raise ValueError(f"the state is incomplete: {fault}")
 
 
@@ -86,14 +86,14 @@ class StateMachine:
         self.state = State()
         self.index = 0
         self.events = EventLog()
-        self.watch = Watch()
+        self.watch = AppliedIndexWatch()
         self.unanswered = PendingResponses()
         self.failed_entry: FailedEntry | None = None
         self._applying: Entry | bytes = b""
         """The entry being applied, or its raw bytes until it has been decoded."""
         self.fingerprint = Fingerprint()
         self.checkpoints: dict[int, bytes] = {}
-        self._sessions: dict[str, _Session] = {}
+        self._sessions: dict[str, _ProposerSession] = {}
         self._parts: dict[CommandId, list[Part]] = {}
         self._on_answer: list[Callable[[CommandId, int, AnyOutcome], None]] = []
         self._on_touch: list[Callable[[Set[str]], None]] = []
@@ -112,37 +112,37 @@ class StateMachine:
         """
         self.failed_entry = None
 
-    def on_outcome(self, listener: Callable[[CommandId, int, AnyOutcome], None]) -> None:
+    def add_outcome_listener(self, listener: Callable[[CommandId, int, AnyOutcome], None]) -> None:
         """Call `listener(command id, index, outcome)` after each applied command. It must not raise."""
         self._on_answer.append(listener)
 
-    def on_touch(self, listener: Callable[[Set[str]], None]) -> None:
+    def add_app_change_listener(self, listener: Callable[[Set[str]], None]) -> None:
         """Call `listener(app names)` after each entry that changed apps or their tasks. The listener must not raise.
 
         A restored snapshot counts as a change to all apps, both in the old state and in the snapshot.
         """
         self._on_touch.append(listener)
 
-    def off_touch(self, listener: Callable[[Set[str]], None]) -> None:
-        """Remove a listener of `on_touch`."""
+    def remove_app_change_listener(self, listener: Callable[[Set[str]], None]) -> None:
+        """Remove a listener of `add_app_change_listener`."""
         self._on_touch.remove(listener)
 
-    def on_write(self, listener: Callable[[WrittenRows | None], None]) -> None:
+    def add_write_listener(self, listener: Callable[[WrittenRows | None], None]) -> None:
         """Call `listener(rows)` after each entry, with the rows that it wrote. It must not raise.
 
         After a restored snapshot `rows` is None, because any row may have changed.
         """
         self._on_write.append(listener)
 
-    def on_trace(self, listener: Callable[[str, WrittenRows], None]) -> None:
+    def add_trace_listener(self, listener: Callable[[str, WrittenRows], None]) -> None:
         """Call `listener(span, rows)` after each entry of a traced request, with the rows that it wrote.
 
         The listener must not raise.
         """
         self._on_trace.append(listener)
 
-    def off_write(self, listener: Callable[[WrittenRows | None], None]) -> None:
-        """Remove a listener of `on_write`."""
+    def remove_write_listener(self, listener: Callable[[WrittenRows | None], None]) -> None:
+        """Remove a listener of `add_write_listener`."""
         self._on_write.remove(listener)
 
     async def wait_for_change(self, **seen: object) -> None:
@@ -160,10 +160,10 @@ class StateMachine:
         await self.watch.wait_until(has_changed)
 
     def _touch(self, apps: Set[str]) -> None:
-        _notify(self._on_touch, apps)
+        _call_listeners(self._on_touch, apps)
 
     def _notify_written(self, rows: WrittenRows | None) -> None:
-        _notify(self._on_write, rows)
+        _call_listeners(self._on_write, rows)
 
     def apply(self, index: int, data: bytes) -> AnyOutcome:
         """Apply one log entry. Never raises: on failure, the state is unchanged and `failed_entry` is set."""
@@ -193,7 +193,7 @@ class StateMachine:
     def _apply(self, index: int, data: bytes) -> Steps[AnyOutcome]:
         item, previous, part = decode(data), self.index, None
         if isinstance(item, Part):
-            part, whole = item.id, self._assemble(item)
+            part, whole = item.id, self._reassemble_split_entry(item)
             if whole is None:
                 self.index = index
                 self._update_fingerprint(previous, data, None, self.fingerprint.rows)
@@ -202,7 +202,7 @@ class StateMachine:
             item = decode_entry(whole)
         self._applying, before = item, self.state
         try:
-            outcome, written = yield from self._apply_once(index, item)
+            outcome, written = yield from self._apply_unless_duplicate(index, item)
         except Exception:
             # Whatever the error, the entry counts as applied, as it does in the log. `apply_in_steps` handles it.
             self.index = index
@@ -213,9 +213,9 @@ class StateMachine:
             # applied again after that snapshot.
             self._parts.pop(part, None)
         self._update_fingerprint(
-            previous, data, outcome, update_row_sum(self.fingerprint.rows, before, self.state, written)
+            previous, data, outcome, update_row_hash_sum(self.fingerprint.rows, before, self.state, written)
         )
-        _notify(self._on_answer, item.id, index, outcome)
+        _call_listeners(self._on_answer, item.id, index, outcome)
         return outcome
 
     def _update_fingerprint(self, previous: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> None:
@@ -226,7 +226,7 @@ class StateMachine:
             if len(self.checkpoints) > CHECKPOINTS_KEPT:
                 del self.checkpoints[next(iter(self.checkpoints))]
 
-    def _assemble(self, part: Part) -> bytes | None:
+    def _reassemble_split_entry(self, part: Part) -> bytes | None:
         """Buffer one part of a split entry. Return the reassembled entry on the last part, and otherwise None.
 
         The last part is not buffered. A retry starts again from part 0.
@@ -241,7 +241,7 @@ class StateMachine:
         parts.append(part)
         return None
 
-    def _apply_once(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, WrittenRows]]:
+    def _apply_unless_duplicate(self, index: int, entry: Entry) -> Steps[tuple[AnyOutcome, WrittenRows]]:
         """Apply an entry unless it is a duplicate, and return its outcome and the rows that it wrote.
 
         `index` is updated only after the last yield.
@@ -256,7 +256,7 @@ class StateMachine:
             session.drop_outcomes(entry.answered_below)
         if entry.level > self.state.feature_level:
             # The proposer saw a different feature level than the one at this index. Every node refuses the command.
-            outcome: AnyOutcome = refuse_level(self.state.feature_level, entry.level)
+            outcome: AnyOutcome = refuse_feature_level(self.state.feature_level, entry.level)
             session.answers[number] = outcome
             return outcome, {}
         draft = Draft(self.state, index=index, time_s=entry.time_s, command_id=entry.id)
@@ -269,18 +269,18 @@ class StateMachine:
         if draft.touched_apps:
             self._touch(draft.touched_apps)
         if entry.origin is not None and entry.origin.trace:
-            _notify(self._on_trace, entry.origin.trace, draft.written)
+            _call_listeners(self._on_trace, entry.origin.trace, draft.written)
         self._notify_written(draft.written)
         return outcome, draft.written
 
-    def _get_session(self, entry: Entry) -> _Session:
+    def _get_session(self, entry: Entry) -> _ProposerSession:
         session = self._sessions.get(entry.id.session)
         if session is None:
             horizon_s = entry.time_s - SESSION_TTL_S
             expired = {name for name, s in self._sessions.items() if s.last_used_s <= horizon_s}
             self._sessions = {name: s for name, s in self._sessions.items() if name not in expired}
             self._parts = {k: parts for k, parts in self._parts.items() if k.session not in expired}
-            session = self._sessions[entry.id.session] = _Session(entry.time_s)
+            session = self._sessions[entry.id.session] = _ProposerSession(entry.time_s)
         session.last_used_s = entry.time_s
         return session
 
@@ -291,7 +291,7 @@ class StateMachine:
         failed entry, because the state then lacks entries that compaction would drop from the log.
         """
         if self.fault is not None:
-            return partial(_refuse_image, self.fault)
+            return partial(_raise_incomplete_state, self.fault)
         image = snapshot.StateSnapshot(
             index=self.index,
             fingerprint=self.fingerprint,
@@ -318,7 +318,9 @@ class StateMachine:
         except msgspec.DecodeError as error:
             raise ValueError(f"not a snapshot: {error}") from error
         events = EventLog(image.history)
-        sessions = {r.session: _Session(r.last_used_s, r.answered_below, dict(r.answers)) for r in image.sessions}
+        sessions = {
+            r.session: _ProposerSession(r.last_used_s, r.answered_below, dict(r.answers)) for r in image.sessions
+        }
         return lambda: self._install_snapshot(image, events, sessions)
 
     def freeze(self) -> Callable[[], bytes]:
@@ -331,7 +333,7 @@ class StateMachine:
         self.load(data)()
 
     def _install_snapshot(
-        self, image: snapshot.StateSnapshot, events: EventLog, sessions: dict[str, _Session]
+        self, image: snapshot.StateSnapshot, events: EventLog, sessions: dict[str, _ProposerSession]
     ) -> Iterator[None]:
         freeing, owners = free_in_chunks([self.state]), self.state.task_owners
         self.state, self.index = image.state, image.index

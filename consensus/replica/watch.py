@@ -12,7 +12,7 @@ from collections.abc import Callable
 import trio
 
 
-class Watch:
+class AppliedIndexWatch:
     """The index of the last applied entry, on which tasks can wait."""
 
     def __init__(self) -> None:

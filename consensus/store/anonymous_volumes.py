@@ -15,14 +15,14 @@ from consensus.model.anonymous_volume import (
     AppVolumes,
     SlotVolumes,
     TaskVolumes,
-    anonymous_paths,
-    container_paths,
-    containers_of,
+    list_anonymous_paths,
+    list_container_anonymous_paths,
+    map_containers_by_name,
     slot_key,
-    upgraded,
+    upgrade_legacy_volumes,
 )
 from consensus.model.app_spec import AppSpec
-from consensus.model.data_paths import find_misplaced_mount, stays_unused
+from consensus.model.data_paths import find_misplaced_mount, is_volume_path_unused
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
@@ -30,7 +30,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumeGroup
 
 
-class Tables(Protocol):
+class AnonymousVolumeTables(Protocol):
     """The tables of `State` that this module reads.
 
     This module cannot import `State`, because `State.resolve_spec` uses this module.
@@ -64,7 +64,7 @@ class Tables(Protocol):
     def group_by_volume(self) -> Mapping[str, str]: ...
 
 
-def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
+def list_anonymous_mounts(state: AnonymousVolumeTables, task: Task) -> list[AnonymousMount]:
     """Return the anonymous volumes that a task has claimed or, if it is unplaced, is expected to claim."""
     if task.node_id is not None:
         claimed = state.task_volumes.get(task.id)
@@ -72,11 +72,11 @@ def list_anonymous_mounts(state: Tables, task: Task) -> list[AnonymousMount]:
     slot = find_slot_volumes(state, task)
     if slot is None:
         return []
-    passed_on = _list_inherited(state, state.specs[task.app, task.revision], slot)
-    return [mount for mount in passed_on if not is_left_behind(state, task, state.volumes[mount.volume])]
+    passed_on = _list_slot_inherited_mounts(state, state.specs[task.app, task.revision], slot)
+    return [mount for mount in passed_on if not is_volume_abandoned(state, task, state.volumes[mount.volume])]
 
 
-def find_slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
+def find_slot_volumes(state: AnonymousVolumeTables, task: Task) -> SlotVolumes | None:
     """Return the anonymous volumes of the task's slot, or None if there are none.
 
     Tasks of jobs and hooks never have any.
@@ -85,21 +85,25 @@ def find_slot_volumes(state: Tables, task: Task) -> SlotVolumes | None:
     return None if row is None else row.slots.get(slot_key(task))
 
 
-def list_inherited_mounts(state: Tables, app: str, spec: AppSpec) -> list[AnonymousMount]:
+def list_inherited_mounts(state: AnonymousVolumeTables, app: str, spec: AppSpec) -> list[AnonymousMount]:
     """Return the anonymous volumes of all slots of the app that replicas with `spec` would take over."""
     row = state.app_volumes.get(app)
-    return [] if row is None else [mount for slot in row.slots.values() for mount in _list_inherited(state, spec, slot)]
+    return (
+        []
+        if row is None
+        else [mount for slot in row.slots.values() for mount in _list_slot_inherited_mounts(state, spec, slot)]
+    )
 
 
-def _list_inherited(state: Tables, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
+def _list_slot_inherited_mounts(state: AnonymousVolumeTables, spec: AppSpec, slot: SlotVolumes) -> list[AnonymousMount]:
     return [
         mount
         for mount in slot.used
-        if mount.volume in state.volumes and mount.path in anonymous_paths(spec, mount.container, [mount.path])
+        if mount.volume in state.volumes and mount.path in list_anonymous_paths(spec, mount.container, [mount.path])
     ]
 
 
-def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
+def is_volume_abandoned(state: AnonymousVolumeTables, task: Task, volume: Volume) -> bool:
     """Return whether `task` gives up its slot's `volume` and starts empty, because the volume's node is gone.
 
     The task instead waits for a lost node while a replica of its slot is still assigned to that node, or if the app
@@ -119,7 +123,7 @@ def is_left_behind(state: Tables, task: Task, volume: Volume) -> bool:
     return not any(other.app == task.app and other.slot == task.slot for other in there)
 
 
-def list_slots_with_data(state: Tables, app: str) -> list[int]:
+def list_slots_with_data(state: AnonymousVolumeTables, app: str) -> list[int]:
     """Return the slots of a replicated app that have anonymous volumes, the oldest first."""
     row = state.app_volumes.get(app)
     if row is None:
@@ -132,17 +136,20 @@ def list_slots_with_data(state: Tables, app: str) -> list[int]:
     return [number for _, number in sorted(ages)]
 
 
-def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]) -> str:
+def warn_about_unmounted_data(
+    state: AnonymousVolumeTables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]
+) -> str:
     """Return a warning if new images drop a `VOLUME` path where the app has data, or else "".
 
     `image_paths` has the images' `VOLUME` paths, by container name.
     """
-    containers = containers_of(upgraded(spec))
+    containers = map_containers_by_name(upgrade_legacy_volumes(spec))
     left = [
         mount
         for mount in list_inherited_mounts(state, app, spec)
         if mount.container in image_paths
-        and mount.path not in container_paths(spec, containers[mount.container], image_paths[mount.container])
+        and mount.path
+        not in list_container_anonymous_paths(spec, containers[mount.container], image_paths[mount.container])
     ]
     if not left:
         return ""
@@ -153,8 +160,13 @@ def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping
     )
 
 
-def describe_loss(
-    state: Tables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]] = {}, *, is_kept: bool = True
+def warn_about_data_loss_risk(
+    state: AnonymousVolumeTables,
+    app: str,
+    spec: AppSpec,
+    image_paths: Mapping[str, Sequence[str]] = {},
+    *,
+    is_kept: bool = True,
 ) -> str:
     """Return a warning that losing a node would lose the app's anonymous volume data, or "" if it would not.
 
@@ -166,9 +178,13 @@ def describe_loss(
         is_kept: false while the cluster's feature level is too low to keep the data across updates.
     """
     passed_on, paths = list_inherited_mounts(state, app, spec), dict[str, tuple[str, str] | None]()
-    for name, container in containers_of(upgraded(spec)).items():
+    for name, container in map_containers_by_name(upgrade_legacy_volumes(spec)).items():
         known = image_paths.get(name, [mount.path for mount in passed_on if mount.container == name])
-        used = (path for path in container_paths(spec, container, known) if not stays_unused(container, path))
+        used = (
+            path
+            for path in list_container_anonymous_paths(spec, container, known)
+            if not is_volume_path_unused(container, path)
+        )
         paths |= {path: find_misplaced_mount(container, path) for path in used}
     misplaced = next(((path, *mount) for path, mount in paths.items() if mount is not None), None)
     if not paths or (spec.keep_lost and is_kept and misplaced is None):

@@ -16,7 +16,7 @@ from consensus.store.state import State
 from consensus.store.tenancy import use_by_namespace
 
 
-def list_awaited_completions(spec: AppSpec | None) -> frozenset[str]:
+def list_apps_to_complete_first(spec: AppSpec | None) -> frozenset[str]:
     """Return the apps that must have completed before replicas of `spec` start."""
     dependencies = spec.depends_on if isinstance(spec, AppSpec) else ()
     return frozenset(each.app for each in dependencies if each.condition == "completed")
@@ -56,7 +56,7 @@ def rebuild_indexes(state: State) -> State:
             by_domain.setdefault(domain, {})[app.name] = None
     by_awaited: dict[str, dict[tuple[str, int], None]] = {}
     for spec_key, spec in (*state.specs.items(), *(((app.name, 0), app.spec) for app in state.apps.values())):
-        for awaited in list_awaited_completions(spec):
+        for awaited in list_apps_to_complete_first(spec):
             by_awaited.setdefault(awaited, {})[spec_key] = None
     services = state.services.values()
     indexed = replace(

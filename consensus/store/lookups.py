@@ -20,7 +20,7 @@ from consensus.model.image import repository
 from consensus.model.image_pin import images_of
 from consensus.model.namespace import short, split
 from consensus.model.secret import RELEASE_PREFIX
-from consensus.model.versions import HELM_KIND, Versioned, find_object_key
+from consensus.model.versions import HELM_KIND, Versioned, find_kubernetes_origin
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.model.workload import WorkloadSpec
 from consensus.store.persistent_map import EMPTY, Map
@@ -75,12 +75,12 @@ def _declare_all(
     }
 
 
-def _list_bare_name(key: str) -> tuple[str, ...]:
+def _list_unqualified_name(key: str) -> tuple[str, ...]:
     return (short(key),) if "/" in key else ()
 
 
-def _list_objects(row: Versioned) -> list[tuple[str, str]]:
-    owner, key = find_object_key(row)
+def _list_kubernetes_owner(row: Versioned) -> list[tuple[str, str]]:
+    owner, key = find_kubernetes_origin(row)
     return [(row.namespace, owner)] if key else []
 
 
@@ -88,14 +88,14 @@ def _list_mounts(spec: WorkloadSpec) -> list[str]:
     return [*(mount.name for mount in spec.all_volumes), *spec.host_paths]
 
 
-def _list_data(_key: SpecKey, spec: AppSpec) -> Iterator[tuple[str, str]]:
+def _list_secrets_and_configs(_key: SpecKey, spec: AppSpec) -> Iterator[tuple[str, str]]:
     for container in (spec, *spec.side_containers):
         yield from (("secrets", mount.name) for mount in container.secrets)
         yield from (("config_files", mount.name) for mount in container.configs)
     yield from (("secrets", route.basic_auth) for route in spec.routes if route.basic_auth is not None)
 
 
-def _list_traits(_key: str, app: App) -> Iterator[str]:
+def _list_app_traits(_key: str, app: App) -> Iterator[str]:
     spec = app.spec
     if spec.is_global:
         yield "global"
@@ -103,13 +103,13 @@ def _list_traits(_key: str, app: App) -> Iterator[str]:
         yield "several replicas"
     if spec.internal:
         yield "internal"
-    if spec.own_endpoint_mode or spec.virtual_services:
+    if spec.effective_endpoint_mode or spec.virtual_services:
         yield "endpoint modes"
     if spec.routes and any(route.forward_auth is not None for route in spec.routes):
         yield "forward auth"
 
 
-def _list_own_labels(row: Any) -> list[tuple[str, str, str]]:
+def _list_hivemind_labels(row: Any) -> list[tuple[str, str, str]]:
     return [(row.namespace, name, value) for name, value in row.labels.items() if name.startswith(OWN_LABEL_PREFIX)]
 
 
@@ -126,15 +126,16 @@ IN_NAMESPACE: Mapping[str, Lookup[Any]] = _declare_all(
 )
 """For each table, an index of its rows by namespace. `tables.list_keys` also covers other tables."""
 BY_BARE_NAME: Mapping[str, Lookup[str]] = {
-    table: _declare(table, "bare name", lambda key, _: _list_bare_name(key)) for table in (*_NAMED, "backup_schedules")
+    table: _declare(table, "bare name", lambda key, _: _list_unqualified_name(key))
+    for table in (*_NAMED, "backup_schedules")
 }
 """For each table, the namespace-qualified keys by their bare name."""
 BY_LABEL: Mapping[str, Lookup[str]] = _declare_all(
-    ("apps", "jobs", "volumes", "secrets", "network_policies"), "label", _list_own_labels
+    ("apps", "jobs", "volumes", "secrets", "network_policies"), "label", _list_hivemind_labels
 )
 """For each table, its rows by (namespace, label, value), for labels that start with `OWN_LABEL_PREFIX`."""
 BY_MOUNT = _declare_all(_SPECS, "mount", _list_mounts)
-"""For each table, its rows by mounted volume name and mounted host path. See `State.find_mounting`."""
+"""For each table, its rows by mounted volume name and mounted host path. See `State.find_rows_mounting`."""
 BY_NETWORK = _declare_all(
     _SPECS[:2], "network", lambda spec: (term for name in spec.networks for term in (name, (name, spec.namespace)))
 )
@@ -176,18 +177,18 @@ JOBS_BY_REPOSITORY: Lookup[str] = _declare(
 )
 """Jobs by image name, without tag and digest."""
 APPS_WITH_OWN_VOLUMES: Lookup[str] = _declare(
-    "apps", "own volumes", lambda _, app: (app.spec.namespace,) if app.spec.has_own_volumes else ()
+    "apps", "own volumes", lambda _, app: (app.spec.namespace,) if app.spec.has_per_replica_volumes else ()
 )
 """Apps with per-replica volumes, by namespace."""
 SPECS_BY_LABEL: Lookup[SpecKey] = _declare(
     "specs", "label", lambda _, spec: ((spec.namespace, *label) for label in spec.labels.items())
 )
 """Specs by (namespace, label, value), for all labels."""
-SPECS_BY_BARE_OWNER: Lookup[SpecKey] = _declare("specs", "bare owner", lambda key, _: _list_bare_name(key[0]))
+SPECS_BY_BARE_OWNER: Lookup[SpecKey] = _declare("specs", "bare owner", lambda key, _: _list_unqualified_name(key[0]))
 """Specs by their owner's bare name, for owners with a namespace-qualified key."""
-APPS_BY_TRAIT: Lookup[str] = _declare("apps", "trait", _list_traits)
-"""Apps by traits that background loops search for, such as being global. See `_list_traits`."""
-APPS_BY_DATA: Lookup[str] = _declare("apps", "data", lambda _, app: _list_data((app.name, 0), app.spec))
+APPS_BY_TRAIT: Lookup[str] = _declare("apps", "trait", _list_app_traits)
+"""Apps by traits that background loops search for, such as being global. See `_list_app_traits`."""
+APPS_BY_DATA: Lookup[str] = _declare("apps", "data", lambda _, app: _list_secrets_and_configs((app.name, 0), app.spec))
 """Apps by the (table, key) of the secrets and config files that they use."""
 APPS_BY_TLS: Lookup[str] = _declare(
     "apps", "tls", lambda _, app: [(app.spec.namespace, route.domain, route.tls) for route in app.spec.routes]
@@ -200,9 +201,9 @@ SPECS_BY_NETWORK_MODE: Lookup[SpecKey] = _declare(
 """Specs that use host networking, under the term `host`."""
 SPECS_BY_OWNER: Lookup[SpecKey] = _declare("specs", "owner", lambda key, _: key[:1])
 SPECS_BY_DEPENDENCY: Lookup[SpecKey] = _declare("specs", "dependency", lambda _, spec: (d.app for d in spec.depends_on))
-SPECS_BY_DATA: Lookup[SpecKey] = _declare("specs", "data", _list_data)
+SPECS_BY_DATA: Lookup[SpecKey] = _declare("specs", "data", _list_secrets_and_configs)
 """Specs by the (table, key) of the secrets and config files that their containers and routes use."""
-BY_KUBERNETES_OBJECT = _declare_all(("secrets", "config_files"), "object", _list_objects)
+BY_KUBERNETES_OBJECT = _declare_all(("secrets", "config_files"), "object", _list_kubernetes_owner)
 """Secrets and config files by (namespace, name) of the Kubernetes Secret or ConfigMap that they belong to."""
 SECRETS_BY_HELM_KIND: Lookup[str] = _declare(
     "secrets", "kind", lambda _, row: filter(None, (row.labels.get(HELM_KIND),))
@@ -406,19 +407,19 @@ def build_lookups(get_rows: Callable[[str], Mapping[Any, Any]]) -> Lookups:
                 for term in set(lookup.list_terms(key, row)):
                     keys[term].append(key)
             if keys:
-                built[lookup.name] = Map((term, _make_members(each)) for term, each in keys.items())
+                built[lookup.name] = Map((term, _make_key_set(each)) for term, each in keys.items())
     return Map(built)
 
 
-def _make_members(keys: list[Any]) -> Members:
+def _make_key_set(keys: list[Any]) -> Members:
     return tuple(sorted(keys)) if len(keys) <= _MAX_TUPLE_MEMBERS else Map(dict.fromkeys(keys))
 
 
 def _add(members: Members, key: Any) -> Members:
-    return _make_members([*members, key]) if isinstance(members, tuple) else members.set(key, None)
+    return _make_key_set([*members, key]) if isinstance(members, tuple) else members.set(key, None)
 
 
 def _remove(members: Members, key: Any) -> Members:
     if isinstance(members, tuple) or len(members) <= _MAX_TUPLE_MEMBERS + 1:
-        return _make_members([each for each in members if each != key])
+        return _make_key_set([each for each in members if each != key])
     return members.delete(key)

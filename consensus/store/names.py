@@ -66,7 +66,7 @@ def resolve_reference(find_namespace: NamespaceOfKey, namespace: str, reference:
     return make_key(find_namespace, namespace, name)
 
 
-def make_reference(find_namespace: NamespaceOfKey, namespace: str, key: str) -> str:
+def make_shortest_reference(find_namespace: NamespaceOfKey, namespace: str, key: str) -> str:
     """Return the shortest reference to the row `key` from a spec of `namespace`. Inverts `resolve_reference`."""
     owner, name = find_namespace(key), short(key)
     if owner is None:
@@ -77,7 +77,7 @@ def make_reference(find_namespace: NamespaceOfKey, namespace: str, key: str) -> 
     return qualified(owner, name)
 
 
-def resolve_typed_name(
+def resolve_user_given_name(
     find_namespace: NamespaceOfKey, keys: Iterable[str], reference: str, *, namespace: str | None, sees: MayView
 ) -> str:
     """Resolve a name that a user typed, either bare or as ``namespace/name``, to a row key.
@@ -110,15 +110,15 @@ def parse_name_filter(
 ) -> tuple[str | None, str]:
     """Resolve a client's name filter to a (namespace, bare name) pair.
 
-    The arguments are the same as for `resolve_typed_name`. The namespace is None if the client gave none and sees no
-    row of that name. Then every namespace matches, because containers and events outlive their app.
+    The arguments are the same as for `resolve_user_given_name`. The namespace is None if the client gave none and sees
+    no row of that name. Then every namespace matches, because containers and events outlive their app.
 
     Raises:
-        AmbiguousName: as in `resolve_typed_name`.
+        AmbiguousName: as in `resolve_user_given_name`.
     """
     given, name = split(reference)
     namespace = given or namespace
     if namespace is None:
-        owner = find_namespace(resolve_typed_name(find_namespace, keys, name, namespace=None, sees=sees))
+        owner = find_namespace(resolve_user_given_name(find_namespace, keys, name, namespace=None, sees=sees))
         namespace = owner if owner is not None and sees(owner) else None
     return namespace, name

@@ -17,7 +17,7 @@ from consensus.model.access import Group, OwnRole
 from consensus.model.address import FloatingAddress
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
-from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
+from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, add_anonymous_mounts
 from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.audit import AuditRecord, ExportMark
@@ -34,7 +34,7 @@ from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.data_transfer import DataTransfer
 from consensus.model.database import Database
-from consensus.model.deployment import Deployment, shares
+from consensus.model.deployment import Deployment, compute_replica_shares
 from consensus.model.domain_health import DomainHealth
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan
@@ -274,7 +274,7 @@ class State(Struct, frozen=True, kw_only=True):
         index = self.found_by.get(lookup.name, EMPTY)
         return sorted({key for term in terms for key in index.get(term, ())})
 
-    def get_members(self, lookup: lookups.Lookup[K], term: Hashable) -> Collection[K]:
+    def get_indexed_keys(self, lookup: lookups.Lookup[K], term: Hashable) -> Collection[K]:
         """Return the keys that a secondary index holds for `term`, unsorted and without copying them."""
         members: Collection[K] = self.found_by.get(lookup.name, EMPTY).get(term, ())
         return members
@@ -283,7 +283,7 @@ class State(Struct, frozen=True, kw_only=True):
         """Return all terms in a secondary index, in no particular order."""
         return self.found_by.get(lookup.name, EMPTY)
 
-    def find_mounting(self, table: str, volumes: Iterable[str]) -> list[Any]:
+    def find_rows_mounting(self, table: str, volumes: Iterable[str]) -> list[Any]:
         """Return the sorted keys of the rows that may mount any of these volumes or host paths.
 
         `table` is `apps`, `jobs` or `specs`. The result may include rows that do not mount them.
@@ -329,7 +329,7 @@ class State(Struct, frozen=True, kw_only=True):
         """Return all retained attempts of a run, sorted by slot and age."""
         return [task for task in self.list_app_tasks(run.owner) if task.run == run.id]
 
-    def list_blocking_tasks(self, run: Run) -> list[Task]:
+    def list_earlier_unfinished_tasks(self, run: Run) -> list[Task]:
         """Return the unfinished tasks of the same owner's earlier runs, including runs that were pruned."""
         earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.is_ended_attempt)
         return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
@@ -340,8 +340,8 @@ class State(Struct, frozen=True, kw_only=True):
         if (task.app in self.app_volumes or task.id in self.task_volumes) and (
             mounts := list_anonymous_mounts(self, task)
         ):
-            spec = with_mounts(spec, mounts)
-        return spec.of_slot(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
+            spec = add_anonymous_mounts(spec, mounts)
+        return spec.resolve_for_replica(task.slot) if spec.volumes or spec.sidecars or spec.init_containers else spec
 
     def find_preview_tenant(self, preview: Preview) -> Tenant | None:
         """Return the tenant created for `preview`, or None if an admin has removed the namespace from it."""
@@ -361,7 +361,7 @@ class State(Struct, frozen=True, kw_only=True):
         keys = self.find(lookups.IMAGES_BY_DIGEST, (namespace, digest))
         return find_image_version(map(self.cluster_images.__getitem__, keys), image)
 
-    def has_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
+    def are_credentials_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
         """Return whether previously valid credentials have been revoked.
 
         Checks the API key if `key_id` is given, and otherwise that version of the user's password and tokens. Returns
@@ -397,15 +397,15 @@ class State(Struct, frozen=True, kw_only=True):
         if own is None:
             return None
         if self.clones and (clone := self.clones.get(spec.namespace)) is not None:
-            own = own.of_clone(clone.namespace, outbound=clone.outbound)
-        elif tenant is not None and tenant.isolates:
-            own = own.of_tenant(tenant.id)
+            own = own.confine_to_clone(clone.namespace, outbound=clone.outbound)
+        elif tenant is not None and tenant.is_network_isolated:
+            own = own.confine_to_tenant(tenant.id)
         return own.as_internal() if self.is_rehearsal else own
 
     def is_isolated(self, namespace: str) -> bool:
         """Return whether containers of `namespace` must not reach containers of other namespaces."""
         tenant = self.find_tenant(namespace) if self.tenants else None
-        return (tenant is not None and tenant.isolates) or (bool(self.clones) and namespace in self.clones)
+        return (tenant is not None and tenant.is_network_isolated) or (bool(self.clones) and namespace in self.clones)
 
     def is_restore_test(self, namespace: str) -> bool:
         clone = self.clones.get(namespace) if self.clones else None
@@ -422,7 +422,7 @@ class State(Struct, frozen=True, kw_only=True):
         tenant = self.find_tenant(namespace) if self.tenants else None
         return tenant is not None and tenant.suspended
 
-    def find_node_tenant(self, namespace: str) -> str | None:
+    def find_required_tenant_label(self, namespace: str) -> str | None:
         """Return the `TENANT_LABEL` value that a node needs to host `namespace`, or "" for shared nodes.
 
         Return None if there are no tenants, in which case the label is ignored.
@@ -432,7 +432,7 @@ class State(Struct, frozen=True, kw_only=True):
         tenant = self._find_hosting_tenant(namespace)
         return tenant.id if tenant is not None and tenant.isolation_level == "hard" else ""
 
-    def list_volume_paths(self, spec: AppSpec) -> frozenset[str]:
+    def list_per_node_volume_paths(self, spec: AppSpec) -> frozenset[str]:
         """Return the host directories of the spec's volumes that are not tied to one node."""
         volumes = (self.volumes.get(mount.name) for mount in spec.all_volumes)
         return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_per_node)
@@ -457,20 +457,22 @@ class State(Struct, frozen=True, kw_only=True):
         if self.moves and self.is_moving(task.id):
             return True
         node = None if task.node_id is None else self.nodes.get(task.node_id)
-        if node is None or self.has_finished_for_good(task):
+        if node is None or self.is_permanently_finished(task):
             return False
-        return self._must_leave(node, app, task) and not self.is_initializing(task)
+        return self._must_task_leave_node(node, app, task) and not self.is_initializing(task)
 
-    def _must_leave(self, node: Node, app: App | None, task: Task) -> bool:
+    def _must_task_leave_node(self, node: Node, app: App | None, task: Task) -> bool:
         if app is not None and app.architectures and not node.facts.runs(app.architectures.get(task.revision, "")):
             return True
         if node.taken_ports and not task.bound_to and self.resolve_spec(task).host_ports.intersection(node.taken_ports):
             return True
-        if node.host_paths and not (task.bound_to or task.serving or self._has_paths(node, task)):
+        if node.host_paths and not (task.bound_to or task.serving or self._node_has_mounted_paths(node, task)):
             return True
         if node.evacuated and self._moves_on_evacuation(node, task):
             return True
-        if self.tenants and not node.belongs_to(self.find_node_tenant(self.specs[task.app, task.revision].namespace)):
+        if self.tenants and not node.belongs_to(
+            self.find_required_tenant_label(self.specs[task.app, task.revision].namespace)
+        ):
             return True
         if not (node.draining or node.taints):
             return False
@@ -492,10 +494,10 @@ class State(Struct, frozen=True, kw_only=True):
         because it has nothing to lose.
         """
         has_served = task.serving_since_s is not None or task.first_served_at_s is not None
-        if (has_served and not self._has_yet_to_listen(task)) or task.run or not task.wanted:
+        if (has_served and not self._is_database_not_listening(task)) or task.run or not task.wanted:
             return False
         node = self.nodes.get(task.node_id or "")
-        if self.feature_level < _SAFE_RESTARTS or node is None or not node.holds_tasks or node.evacuated:
+        if self.feature_level < _SAFE_RESTARTS or node is None or not node.has_live_tasks or node.evacuated:
             return False
         statuses = (task.status, *task.containers.values())
         if task.status.state.terminal or any(
@@ -506,7 +508,7 @@ class State(Struct, frozen=True, kw_only=True):
         predecessor = self.tasks.get(task.waits_for.task_id) if isinstance(task.waits_for, AwaitsWriter) else None
         return not (predecessor is not None and predecessor.wanted) and bool(self.resolve_spec(task).written_volumes)
 
-    def _has_yet_to_listen(self, task: Task) -> bool:
+    def _is_database_not_listening(self, task: Task) -> bool:
         """Return whether a managed database has not yet listened on any TCP port, as while its init scripts run.
 
         It may already be marked ready, if its health check uses the Unix socket or the wait for its port has timed out.
@@ -517,7 +519,7 @@ class State(Struct, frozen=True, kw_only=True):
         is_configured = any("listen_addresses" in word for word in (*(spec.command or ()), *(spec.args or ())))
         return spec.database is not None and not is_configured and not (observed is not None and observed.ports)
 
-    def has_finished_for_good(self, task: Task) -> bool:
+    def is_permanently_finished(self, task: Task) -> bool:
         """Return whether the task has finished permanently, and is kept only so that it is not run again.
 
         This applies to a completed replica, and to a stack's failed migration. Such a task does not hold up a drain,
@@ -537,7 +539,7 @@ class State(Struct, frozen=True, kw_only=True):
             return False
         # After the services that waited for a new migration are rolled back, only the deploy still records that this
         # task was a migration.
-        deploys = (self.stack_deploys[key] for key in self.get_members(lookups.DEPLOYS_BY_STACK, spec.namespace))
+        deploys = (self.stack_deploys[key] for key in self.get_indexed_keys(lookups.DEPLOYS_BY_STACK, spec.namespace))
         results = (each.migrations.get(short(task.app)) for each in deploys)
         has_failed = any(each is not None and each.status is MigrationStatus.FAILED for each in results)
         return has_failed or task.app in self.specs_by_awaited_app
@@ -545,11 +547,14 @@ class State(Struct, frozen=True, kw_only=True):
     def list_unfinished_tasks(self, node_id: str) -> list[Task]:
         """Return the tasks that must leave a node before it is empty, in no particular order."""
         tasks = map(self.tasks.__getitem__, self.task_ids_by_node.get(node_id, _NONE))
-        return [task for task in tasks if not self.has_finished_for_good(task)]
+        return [task for task in tasks if not self.is_permanently_finished(task)]
 
-    def _has_paths(self, node: Node, task: Task) -> bool:
+    def _node_has_mounted_paths(self, node: Node, task: Task) -> bool:
         spec = self.resolve_spec(task)
-        return all(node.has_path(path, unless_known=True) for path in spec.host_paths | self.list_volume_paths(spec))
+        return all(
+            node.has_host_path(path, unless_known=True)
+            for path in spec.host_paths | self.list_per_node_volume_paths(spec)
+        )
 
     def _moves_on_evacuation(self, node: Node, task: Task) -> bool:
         """Return whether the task moves to another node when its node is evacuated.
@@ -575,7 +580,7 @@ class State(Struct, frozen=True, kw_only=True):
             return revision == app.revision
         if app.standby is not None and revision == app.standby.revision:
             return True
-        return any(share.revision == revision for share in shares(app, self.find_deployment(app)))
+        return any(share.revision == revision for share in compute_replica_shares(app, self.find_deployment(app)))
 
     def filters_packets(self, node_id: str) -> bool:
         """Return whether network policies apply to all packets of the node, because it is part of the overlay."""
@@ -587,20 +592,20 @@ class State(Struct, frozen=True, kw_only=True):
         spec = self.specs[task.app, task.revision]
         return selector.selects({"app": short(task.app), **spec.labels}, spec.namespace)
 
-    def list_owners(self, name: str) -> set[str]:
+    def list_workload_keys_by_name(self, name: str) -> set[str]:
         """Return candidate keys for the apps and jobs with this bare name, including deleted ones with tasks.
 
         The result may contain keys that do not exist.
         """
         return {name, *(owner for owner, _ in self.find(lookups.SPECS_BY_BARE_OWNER, name))}
 
-    def find_labelled_owners(self, namespace: str, labels: Iterable[tuple[str, str]]) -> set[str]:
+    def find_workloads_by_labels(self, namespace: str, labels: Iterable[tuple[str, str]]) -> set[str]:
         """Return candidate keys for the apps and jobs of `namespace` that have a revision with all `labels`.
 
         The result is a superset, which the caller must filter.
         """
-        groups = (self.get_members(lookups.SPECS_BY_LABEL, (namespace, *label)) for label in labels)
-        fewest = min(groups, key=len, default=self.get_members(lookups.IN_NAMESPACE["specs"], namespace))
+        groups = (self.get_indexed_keys(lookups.SPECS_BY_LABEL, (namespace, *label)) for label in labels)
+        fewest = min(groups, key=len, default=self.get_indexed_keys(lookups.IN_NAMESPACE["specs"], namespace))
         return {owner for owner, _ in fewest}
 
     def list_selected_tasks(self, selector: Selector) -> list[Task]:
@@ -609,7 +614,7 @@ class State(Struct, frozen=True, kw_only=True):
         if namespace is None:
             owners = set(self.task_ids_by_app)
         else:
-            owners = self.find_labelled_owners(namespace, selector.labels.items())
+            owners = self.find_workloads_by_labels(namespace, selector.labels.items())
             # If a spec has no `app` label, the selector matches the app's name instead.
             owners.update(() if app is None else (app, qualified(namespace, app)))
         tasks = (self.tasks[task_id] for owner in owners for task_id in self.task_ids_by_app.get(owner, _NONE))
@@ -636,25 +641,27 @@ class State(Struct, frozen=True, kw_only=True):
         app = self.apps.get(task.app)
         return app is not None and app.standby is not None and app.standby.revision == task.revision
 
-    def view_as_endpoint(self, task: Task, service: str | None = None) -> Task:
+    def with_service_health(self, task: Task, service: str | None = None) -> Task:
         """Return the task with its health as seen by `service`, which defaults to the app's own service."""
         if task.status.service_health is None:
             return task
         app = self.apps.get(task.app)
-        return task.as_endpoint("" if service is None or app is None or service == app.service_name else service)
+        return task.with_health_for_service(
+            "" if service is None or app is None or service == app.service_name else service
+        )
 
     def takes_traffic(self, task: Task, service: str | None = None) -> bool:
         """Return whether the task receives requests for `service`, which defaults to the app's own service."""
-        return self.serves(self.view_as_endpoint(task, service)) and not self.is_on_standby(task)
+        return self.serves(self.with_service_health(task, service)) and not self.is_on_standby(task)
 
     def serves(self, task: Task) -> bool:
         """Return whether the task can serve requests. A task on a lost node cannot, whatever its last status was."""
         if not task.serving:
             return False
         node = None if task.node_id is None else self.nodes.get(task.node_id)
-        return node is not None and node.holds_tasks
+        return node is not None and node.has_live_tasks
 
-    def find_publisher(self, port: PublishedPort, *, but: str = "") -> str | None:
+    def find_app_publishing_port(self, port: PublishedPort, *, but: str = "") -> str | None:
         """Return the app, other than `but`, that publishes `port` or one that overlaps it.
 
         During a deployment, the ports of the old and the new spec count.
@@ -667,7 +674,7 @@ class State(Struct, frozen=True, kw_only=True):
         for address in (port.address,) if port.address else sorted(by_address):
             if by_address.get(address, but) != but:
                 return by_address[address]
-        for name, spec in self._list_changing_specs(but):
+        for name, spec in self._list_specs_in_rollout(but):
             addresses = spec.published_addresses.get(key)
             if addresses and (not port.address or "" in addresses or port.address in addresses):
                 return name
@@ -676,18 +683,19 @@ class State(Struct, frozen=True, kw_only=True):
     def find_contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
         """Return the entries of `ports` that a service, or an app other than `but`, may already publish.
 
-        This is a fast pre-filter for thousands of ports. Only its results need to be checked with `find_publisher`.
+        This is a fast pre-filter for thousands of ports. Only its results need to be checked with
+        `find_app_publishing_port`.
         """
         wanted, owners = set(ports), self.app_by_host_port
         has_others = not set(map(owners.get, wanted)) <= {None, but}
         contested = {key for key in wanted if owners.get(key, but) != but} if has_others else set()
         for others in (self.apps_by_host_address, self.service_by_host_port):
             contested.update(filter(others.__contains__, wanted) if others else ())
-        for _, spec in self._list_changing_specs(but) if wanted else ():
+        for _, spec in self._list_specs_in_rollout(but) if wanted else ():
             contested |= spec.published_addresses.keys() & wanted
         return contested
 
-    def _list_changing_specs(self, but: str) -> Iterator[tuple[str, AppSpec]]:
+    def _list_specs_in_rollout(self, but: str) -> Iterator[tuple[str, AppSpec]]:
         """Yield (app name, spec) for the old and new specs of all deployments in progress, except app `but`'s."""
         for name in sorted(name for name in self.changing_apps if name != but):
             deployment = self.find_deployment(self.apps[name])
@@ -713,16 +721,16 @@ class State(Struct, frozen=True, kw_only=True):
 
     def list_volume_users(self, volume: str) -> list[Task]:
         """Return the tasks that mount `volume`."""
-        specs = {key: self.specs[key] for key in self.find_mounting("specs", [volume])}
+        specs = {key: self.specs[key] for key in self.find_rows_mounting("specs", [volume])}
         return [
             task
             for app in sorted({app for app, _ in specs})
             for task in self.list_app_tasks(app)
             if (spec := specs.get((task.app, task.revision))) is not None
-            and any(mount.name == volume for mount in spec.of_slot(task.slot).all_volumes)
-        ] + self.list_anonymous_users({volume})
+            and any(mount.name == volume for mount in spec.resolve_for_replica(task.slot).all_volumes)
+        ] + self.list_anonymous_volume_users({volume})
 
-    def list_anonymous_users(self, volumes: Collection[str]) -> list[Task]:
+    def list_anonymous_volume_users(self, volumes: Collection[str]) -> list[Task]:
         """Return the tasks that have claimed one of `volumes` as an anonymous volume, sorted by id."""
         return [self.tasks[task_id] for task_id in self.find(lookups.TASKS_BY_ANONYMOUS_VOLUME, *volumes)]
 

@@ -17,13 +17,13 @@ from consensus.store.declaration import Table
 from consensus.store.state import State
 
 
-def _list_declared() -> Iterator[Table]:
+def _list_declared_tables() -> Iterator[Table]:
     for name, hint in typing.get_type_hints(State, include_extras=True).items():
         for table in getattr(hint, "__metadata__", ()):
             yield replace(table, name=name, row=typing.get_args(hint.__origin__)[1])
 
 
-TABLES: Mapping[str, Table] = {table.name: table for table in _list_declared()}
+TABLES: Mapping[str, Table] = {table.name: table for table in _list_declared_tables()}
 """All tables by name, in snapshot order.
 
 `State.specs` is not included, because its keys have two parts. It comes last in snapshots.
@@ -69,7 +69,7 @@ def list_keys(state: State, table: str, *namespaces: str) -> list[str]:
     return state.find(lookups.PREVIEWS_BY_STACK if table == "previews" else lookups.IN_NAMESPACE[table], *namespaces)
 
 
-def list_labelled(state: State, table: str, namespace: str, label: str, value: str) -> list[Any]:
+def list_rows_by_label(state: State, table: str, namespace: str, label: str, value: str) -> list[Any]:
     """Return the rows of `table` in `namespace` whose `label` has `value`, sorted by key.
 
     Works only for labels that start with `hivemind.`.

@@ -16,17 +16,17 @@ from consensus.commands import RecordSentAlerts
 from consensus.encoding.digest import digest_row
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.quantity import duration_s
-from consensus.queries.security.owners import explain_stop
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.alerting.notice import Notice, build_notice, next_end_of_silence_s
-from hivemind.alerting.senders import Senders
+from hivemind.alerting.notice import AlertNotification, build_notification, find_next_silence_end_s
+from hivemind.alerting.senders import NotificationSender
 from hivemind.exports.delivery import TargetAway, TargetRefuses
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
-from runtime.supervision.error_boundary import explain
+from runtime.supervision.error_boundary import explain_unexpected_error
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.supervision.workers import Workers
 
@@ -67,7 +67,7 @@ class AlertNotifier:
         fsm: StateMachine,
         proposer: Proposer,
         raft: RaftView,
-        senders: Senders,
+        senders: NotificationSender,
         *,
         rng: random.Random,
         now_s: Callable[[], float],
@@ -99,7 +99,7 @@ class AlertNotifier:
 
     async def run(self) -> None:
         """Send notifications whenever this node is the leader, until cancelled."""
-        await while_leading(self._raft, self._lead)
+        await run_while_leader(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
         """Run a separate task for each receiver, so that a slow receiver does not delay the others."""
@@ -137,7 +137,7 @@ class AlertNotifier:
                 await trio.sleep(max(asked_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
                 continue
             except Exception as error:
-                self._problems[receiver.name] = explain(error)
+                self._problems[receiver.name] = explain_unexpected_error(error)
                 raise
             if refused:
                 log.warning("alerts_not_sent_to_all", receiver=receiver.name, reason=refused)
@@ -156,13 +156,13 @@ class AlertNotifier:
         A leader without a majority steps down, which stops the heartbeats.
         """
         while True:
-            problem = explain_stop(self._fsm.state, "alert-receiver", receiver.name, self._now_s())
+            problem = explain_stopped_delegate(self._fsm.state, "alert-receiver", receiver.name, self._now_s())
             # A crash-looping daemon would send a heartbeat at every start, but might crash before sending the alert
             # about its crashes.
             if not problem and (loop := self._describe_crash_loop()):
                 problem = f"no heartbeat is sent, because the leader's daemon {loop}"
             try:
-                problem = problem or await self._senders.send(receiver, Notice([], [], []))
+                problem = problem or await self._senders.send(receiver, AlertNotification([], [], []))
             except (TargetAway, TargetRefuses) as error:
                 problem = str(error)
             if problem:
@@ -174,20 +174,20 @@ class AlertNotifier:
             # Retry soon, so that the monitor does not mistake one lost request for a dead cluster.
             await trio.sleep(min(interval_s, _HEARTBEAT_RETRY_S) if problem else interval_s)
 
-    async def _wait_for_notice(self, receiver: AlertReceiver, repeat_at: float) -> Notice:
+    async def _wait_for_notice(self, receiver: AlertReceiver, repeat_at: float) -> AlertNotification:
         """Wait until a notification is due for the receiver, and return it."""
         fsm = self._fsm
         repeats = receiver.alertmanager is not None
         while True:
             state, now_s = fsm.state, self._now_s()
-            notice = build_notice(state, receiver, now_s)
+            notice = build_notification(state, receiver, now_s)
             if notice.has_changes:
                 await trio.sleep(self._pace.gather_s)
-                notice = build_notice(fsm.state, receiver, self._now_s())
+                notice = build_notification(fsm.state, receiver, self._now_s())
                 if notice.has_changes:
                     return notice
                 continue
-            wait_s = next_end_of_silence_s(state, now_s) - now_s
+            wait_s = find_next_silence_end_s(state, now_s) - now_s
             if repeats and notice.lasting:
                 if trio.current_time() >= repeat_at:
                     return notice
@@ -197,7 +197,7 @@ class AlertNotifier:
             with trio.move_on_after(wait_s):
                 await fsm.wait_for_change(alerts=state.alerts, silences=state.silences)
 
-    async def _record(self, receiver: AlertReceiver, notice: Notice) -> None:
+    async def _record(self, receiver: AlertReceiver, notice: AlertNotification) -> None:
         """Record in the Raft log that `notice` was sent. Failures retry only this write, never the message."""
         command = RecordSentAlerts(
             receiver=receiver.name, begun=notice.begun, ended=[alert.id for alert in notice.ended]

@@ -17,9 +17,9 @@ from consensus.encoding.digest import digest_row
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.replica.state_machine import StateMachine
-from hivemind.alerting.notice import Notice, should_receive
+from hivemind.alerting.notice import AlertNotification, should_receive
 from hivemind.alerting.notifier import NotificationTiming
-from hivemind.alerting.senders import Senders
+from hivemind.alerting.senders import NotificationSender
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from runtime.backoff import Backoff
 from runtime.supervision.workers import Workers
@@ -27,7 +27,7 @@ from runtime.supervision.workers import Workers
 log = structlog.get_logger()
 
 
-class Quorum(Protocol):
+class QuorumAlertSource(Protocol):
     """The source of the lost-quorum alert. See `hivemind.cluster.quorum_watch.QuorumWatch`."""
 
     def get_alert(self) -> Alert | None: ...
@@ -43,8 +43,8 @@ class QuorumNotifier:
     def __init__(
         self,
         fsm: StateMachine,
-        quorum: Quorum,
-        senders: Senders,
+        quorum: QuorumAlertSource,
+        senders: NotificationSender,
         *,
         now_s: Callable[[], float],
         pace: NotificationTiming,
@@ -75,7 +75,7 @@ class QuorumNotifier:
         sent: Alert | None = None
         sent_s = 0.0
         while True:
-            if (notice := self._find_due(receiver, sent, sent_s)) is None:
+            if (notice := self._find_due_notification(receiver, sent, sent_s)) is None:
                 await self._quorum.wait_polled()
                 continue
             try:
@@ -89,12 +89,14 @@ class QuorumNotifier:
             pauses.reset()
             sent, sent_s = next(iter(notice.begun or notice.lasting), None), trio.current_time()
 
-    def _find_due(self, receiver: AlertReceiver, sent: Alert | None, sent_s: float) -> Notice | None:
+    def _find_due_notification(
+        self, receiver: AlertReceiver, sent: Alert | None, sent_s: float
+    ) -> AlertNotification | None:
         if (alert := self._quorum.get_alert()) is None:
-            return None if sent is None else Notice([], [sent], [])
+            return None if sent is None else AlertNotification([], [sent], [])
         if not should_receive(self._fsm.state, receiver, alert, self._now_s()):
             return None
         if sent is None:
-            return Notice([alert], [], []) if self._quorum.should_notify() else None
+            return AlertNotification([alert], [], []) if self._quorum.should_notify() else None
         repeats = receiver.alertmanager is not None and trio.current_time() >= sent_s + self._pace.repeat_s
-        return Notice([], [], [sent]) if repeats else None
+        return AlertNotification([], [], [sent]) if repeats else None

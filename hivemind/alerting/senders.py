@@ -16,9 +16,9 @@ import trio
 from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, is_url
 from hivemind.alerting import mail, messages, oauth2
-from hivemind.alerting.notice import Notice
+from hivemind.alerting.notice import AlertNotification
 from hivemind.exports.delivery import TargetAway, TargetRefuses
-from hivemind.exports.http_target import authorization, fetch_response
+from hivemind.exports.http_target import fetch_response, make_authorization_header
 from hivemind.exports.responses import check_response
 from runtime.request_errors import describe_error
 from runtime.user_urls import UserUrls
@@ -30,7 +30,7 @@ _BOT_TOKEN = re.compile(rb"[0-9]+:[\w-]+")
 _JSON = {"Content-Type": "application/json"}
 
 
-class Senders:
+class NotificationSender:
     """Sends a notification to an alert receiver of any kind.
 
     Args:
@@ -54,13 +54,17 @@ class Senders:
             created_at_s=self._now_s(),
         )
         # Send the alert as already resolved, or Alertmanager would keep it firing for several minutes.
-        notice = Notice([], [alert], []) if receiver.alertmanager is not None else Notice([alert], [], [])
+        notice = (
+            AlertNotification([], [alert], [])
+            if receiver.alertmanager is not None
+            else AlertNotification([alert], [], [])
+        )
         try:
             return await self.send(receiver, notice)
         except (TargetAway, TargetRefuses) as error:
             return str(error)
 
-    async def send(self, receiver: AlertReceiver, notice: Notice) -> str:
+    async def send(self, receiver: AlertReceiver, notice: AlertNotification) -> str:
         """Send `notice` to `receiver`. Return a description of any refused email recipients, or "" if there are none.
 
         Raises TargetAway or TargetRefuses, whose messages contain no secrets.
@@ -70,7 +74,7 @@ class Senders:
         except LookupError as error:
             raise TargetAway(str(error)) from error
         if receiver.email is not None:
-            return await self._mail(receiver.email, notice, secret)
+            return await self._send_email(receiver.email, notice, secret)
         if receiver.slack is not None:
             await self._post("Slack", _read_url_secret(secret, receiver.secret), messages.format_slack(notice))
         elif receiver.discord is not None:
@@ -99,12 +103,14 @@ class Senders:
 
     async def _post(self, name: str, url: str, body: Any, login: bytes | None = None) -> None:
         """POST `body` as JSON to `url`. Errors identify the receiver by `name`, because the URL may be secret."""
-        headers: Mapping[str, str] = _JSON if login is None else {**_JSON, "Authorization": authorization(login)}
+        headers: Mapping[str, str] = (
+            _JSON if login is None else {**_JSON, "Authorization": make_authorization_header(login)}
+        )
         async with self._urls.client(timeout_s=TIMEOUT_S) as client:
             request = client.post(url, content=msgspec.json.encode(body), headers=dict(headers))
             check_response(name, await fetch_response(name, request))
 
-    async def _mail(self, target: EmailTarget, notice: Notice, secret: bytes | None) -> str:
+    async def _send_email(self, target: EmailTarget, notice: AlertNotification, secret: bytes | None) -> str:
         try:
             message = messages.format_email(notice, target, self._now_s())
         except (ValueError, AttributeError, IndexError, HeaderParseError) as error:
@@ -120,7 +126,7 @@ class Senders:
             addresses = [str(address) for address in await self._urls.addresses(target.host, target.port)]
             return await trio.to_thread.run_sync(mail.submit, message, target, addresses, login, abandon_on_cancel=True)
         except (OSError, UnicodeError, smtplib.SMTPException, httpx2.ConnectError) as error:
-            reason = " ".join(_reason(error).split())
+            reason = " ".join(_describe_smtp_error(error).split())
             advice = "; use `oauth2` instead" if _BASIC_AUTH_DISABLED.search(reason) else ""
             raise TargetAway(f"{target.server}: {reason}{advice}") from error
 
@@ -132,7 +138,7 @@ def _read_url_secret(secret: bytes | None, name: str) -> str:
     return url
 
 
-def _reason(error: Exception) -> str:
+def _describe_smtp_error(error: Exception) -> str:
     if isinstance(error, smtplib.SMTPResponseException):
         answer = error.smtp_error
         return f"{error.smtp_code} {answer.decode('utf-8', 'replace') if isinstance(answer, bytes) else answer}"

@@ -107,7 +107,7 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
     return key if isinstance(key, ec.EllipticCurvePrivateKey) else None
 
 
-def utc_now() -> datetime:
+def get_certificate_time() -> datetime:
     """Return the current time for issuing and checking certificates.
 
     Normally this is cluster time. If the machine's clock is slightly behind, its time is used instead, so that a new

@@ -87,7 +87,7 @@ class ImageComparer:
 
 
 async def _are_identical(read: _Read, old: str, new: str, architecture: str) -> bool:
-    before, after = [_select_images(await read(digest), digest, architecture) for digest in (old, new)]
+    before, after = [_select_platform_digests(await read(digest), digest, architecture) for digest in (old, new)]
     if before == after:
         return bool(before)
     # Different manifests may still be the same image, with other annotations or layer compression. Compare the image
@@ -97,7 +97,7 @@ async def _are_identical(read: _Read, old: str, new: str, architecture: str) -> 
     return old_ids == new_ids and None not in old_ids
 
 
-def _select_images(manifest: Manifest, digest: str, architecture: str) -> set[str]:
+def _select_platform_digests(manifest: Manifest, digest: str, architecture: str) -> set[str]:
     """Return the digests of the image manifests that a machine with this architecture may run.
 
     These are all variants for its architecture or, if there are none, all the Linux images.

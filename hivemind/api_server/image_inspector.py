@@ -12,7 +12,7 @@ from consensus.model.image import digest_in, repository
 from hivemind.api_server.image_resolver import INSPECT_TIMEOUT_S, REGISTRY_TIMEOUT_S
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.engine.image_facts import ImageFacts, fetch_facts, read_configuration
+from runtime.engine.image_facts import ImageFacts, fetch_image_facts, parse_image_config
 from runtime.engine.registry_access import open_registry
 from runtime.engine.registry_client import RegistryError
 from runtime.engine.registry_login import RegistryLogins
@@ -57,22 +57,26 @@ class ImageInspector:
                 command=local.command,
             )
         key = image, namespace
-        if key not in self._cache and digest_in(image) and (facts := await self._fetch(image, namespace)) is not None:
+        if (
+            key not in self._cache
+            and digest_in(image)
+            and (facts := await self._fetch_from_registry(image, namespace)) is not None
+        ):
             self._cache[key] = facts
             if len(self._cache) > _MAX_CACHE_ENTRIES:
                 del self._cache[next(iter(self._cache))]
         return self._cache.get(key)
 
-    async def _fetch(self, image: str, namespace: str) -> ImageFacts | None:
+    async def _fetch_from_registry(self, image: str, namespace: str) -> ImageFacts | None:
         host, _, path = repository(image).partition("/")
         try:
             with trio.fail_after(REGISTRY_TIMEOUT_S):
                 content = self._held and await self._held.read_configuration(namespace, digest_in(image))
                 if content:
-                    return read_configuration(content)
+                    return parse_image_config(content)
                 login = await self._logins.login_for(image, namespace)
                 async with open_registry(host, login, self._engine) as registry:
-                    return await fetch_facts(registry, path, digest_in(image))
+                    return await fetch_image_facts(registry, path, digest_in(image))
         except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, ValueError) as error:
             log.warning("image_not_inspected", image=image, reason=str(error) or "the registry did not respond in time")
             return None

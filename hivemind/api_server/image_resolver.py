@@ -16,7 +16,7 @@ from consensus.model.image import ImageFound
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, RegistryRefused
-from runtime.engine.registry_login import RegistryLogins, host_of, refusal
+from runtime.engine.registry_login import RegistryLogins, get_registry_host, refusal
 from runtime.tasks.image_pulls import ImagePulls
 
 log = structlog.get_logger()
@@ -62,7 +62,7 @@ class ImageResolver:
             raise
 
     async def _look_up(self, image: str, namespace: str) -> ImageFound | None:
-        host = host_of(image)
+        host = get_registry_host(image)
         if self._silent_until_s.get(host, 0.0) > self._now_s():
             raise ImageUnresolved(f"registry {host} did not respond in time a moment ago")
         login = None

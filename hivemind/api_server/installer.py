@@ -18,7 +18,7 @@ from typing import IO
 
 import trio
 
-from api.interfaces.installer import Program
+from api.interfaces.installer import BuildArchive
 from consensus.log.errors import Unavailable
 from consensus.model.node import NodeFacts
 from consensus.replica.state_machine import StateMachine
@@ -61,48 +61,48 @@ class Installer:
         if name.strip("[]") in self._fsm.state.addresses:
             # This is a floating IP. The peer port may be closed on it, and it may move during a join, so use the node's
             # own address.
-            name = _bracket(self._facts.address)
+            name = _bracket_ipv6(self._facts.address)
         cluster = self._fsm.state.cluster
         ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
         return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
 
     def script_for_own_address(self) -> bytes:
         """Return the install script for a machine that reaches this node at its advertised address."""
-        host = _bracket(self._facts.address)
+        host = _bracket_ipv6(self._facts.address)
         return self.script("https" if self._speaks_tls else "http", f"{host}:{self._facts.api_port}")
 
-    async def program(self, nonce: str) -> Program:
+    async def program(self, nonce: str) -> BuildArchive:
         """Return the Hivemind archive, with proofs by which a holder of a join token can authenticate it.
 
         Raises Unavailable if the archive cannot be built.
         """
-        file, digest = await self._pack_once()
-        proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in secret_hashes(self._fsm.state)]
+        file, digest = await self._get_or_build_archive()
+        proofs = [unpack.proof(each, nonce=nonce, digest=digest) for each in list_join_secret_hashes(self._fsm.state)]
         size = os.fstat(file.fileno()).st_size
-        return Program(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _read_chunks(file, size))
+        return BuildArchive(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _read_chunks(file, size))
 
     @asynccontextmanager
     async def download(self, _: None) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the archive to another node of the cluster. Raises GatewayError if the archive cannot be built."""
         try:
-            file, _digest = await self._pack_once()
+            file, _digest = await self._get_or_build_archive()
         except (Unavailable, OSError) as error:
             raise GatewayError(str(error)) from error
         async with _read_chunks(file, os.fstat(file.fileno()).st_size) as pieces:
             yield pieces
 
-    async def _pack_once(self) -> tuple[IO[bytes], str]:
+    async def _get_or_build_archive(self) -> tuple[IO[bytes], str]:
         async with self._packing:
             if self._archive is None:
                 self._archive = await trio.to_thread.run_sync(_build_archive, self._folder)
             return self._archive
 
 
-def _bracket(address: str) -> str:
+def _bracket_ipv6(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def secret_hashes(state: State) -> list[str]:
+def list_join_secret_hashes(state: State) -> list[str]:
     """Return the secret hashes of the cluster's default join token and of its newest other join tokens.
 
     Raises Unavailable if the node has no cluster state yet.

@@ -90,7 +90,7 @@ class ClusterMaintenance:
         seen = self._raft.leadership
         with trio.move_on_after(_ELECTION_TIMEOUT_S + _ELECTION_FLUSHES * self._raft.flush_s):
             while seen.leader_id is None:
-                seen = await self._raft.wait_leadership(seen)
+                seen = await self._raft.wait_leadership_change(seen)
             return seen.leader_id
         raise PeerRefusal("unavailable", "no new leader was elected yet")
 
@@ -111,10 +111,10 @@ class ClusterMaintenance:
         except (RaftError, ValueError) as error:
             raise Unavailable(f"the backup failed: {error}") from error
         async with file:
-            yield _Chunks(file)
+            yield _FileChunkIterator(file)
 
 
-class _Chunks(AsyncIterator[bytes]):
+class _FileChunkIterator(AsyncIterator[bytes]):
     def __init__(self, file: Any) -> None:
         self._file = file
 

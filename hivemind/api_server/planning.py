@@ -20,7 +20,7 @@ from hivemind.orchestrator.scheduler.place import ExplainedPlacement
 from membership import Membership
 
 
-class Planner:
+class DeployPlanner:
     """Plans a deploy in a worker thread, on one immutable State. Implements `api.deps.Deps.plan_deploy`."""
 
     def __init__(self, fsm: StateMachine, membership: Membership) -> None:

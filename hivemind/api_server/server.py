@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api import deps as api_deps
 from api.app import create_app
-from api.http.hypercorn_fixes.connection import Tls
+from api.http.hypercorn_fixes.connection import TlsSettings
 from api.serve import Accept, ServeConfig, serve
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
@@ -57,7 +57,9 @@ class ApiServer:
         self._from_runs = from_runs
         self._floating = floating
         self._tls = (
-            None if certificates is None else Tls(context=certificates.context, also_plain=config.accepts_plain_http)
+            None
+            if certificates is None
+            else TlsSettings(context=certificates.context, also_plain=config.accepts_plain_http)
         )
         self.shutdown = trio.Event()
         self._running = trio.Lock()
@@ -82,17 +84,17 @@ class ApiServer:
                 tls=self._tls,
                 proxied=self._proxied,
                 from_runs=self._from_runs,
-                accept_more=self._accept_at_floating,
+                accept_more=self._listen_on_floating_ips,
                 task_status=StartSignal(started),
             )
 
-    async def _accept_at_floating(self, accept: Accept) -> None:
+    async def _listen_on_floating_ips(self, accept: Accept) -> None:
         async def accept_at(address: str) -> None:
             (listener,) = await listen_tcp(address, self._config.api_port)
             await accept(listener)
 
         bind = self._config.bind
-        await self._floating.serve_uncovered(("0.0.0.0", "::") if bind == "::" else (bind,), accept_at)
+        await self._floating.serve_floating_addresses(("0.0.0.0", "::") if bind == "::" else (bind,), accept_at)
 
     async def wait_ended(self) -> None:
         """Wait until the last request has finished after `shutdown`."""

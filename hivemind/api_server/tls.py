@@ -34,7 +34,7 @@ RENEWAL_POLL_S = 30.0
 """The interval for checking the node's own certificate. A clock correction can invalidate it at any time."""
 
 
-class TlsFiles:
+class ReloadingTlsContext:
     """A TLS server context that is reloaded when its files change.
 
     `run` polls the files, and keeps the old context if the new files are invalid.
@@ -137,12 +137,12 @@ class ApiCertificates:
         self._fsm = fsm
         self._member_keys = member_keys
         self._client_ca = config.tls_client_ca
-        self._own = TlsFiles(self._files, config.tls_client_ca)
+        self._own = ReloadingTlsContext(self._files, config.tls_client_ca)
         self._has_own = trio.Event()
-        self._given: TlsFiles | None = None
+        self._given: ReloadingTlsContext | None = None
         if config.tls_cert is not None and config.tls_key is not None:
             given = CertificateFiles(config.tls_cert, config.tls_key)
-            self._given = TlsFiles(given, config.tls_client_ca, self._own_context)
+            self._given = ReloadingTlsContext(given, config.tls_client_ca, self._own_context)
         self._waits = config.tls == "auto"
 
     async def prepare(self) -> list[Component]:
@@ -158,7 +158,7 @@ class ApiCertificates:
         elif self._waits:
             await self.renew()
         if self._client_ca is not None:
-            parts.append(Component("tls-client-ca", self._follow_client_ca, optional=False))
+            parts.append(Component("tls-client-ca", self._reload_client_ca_on_change, optional=False))
         return parts
 
     async def context(self) -> ssl.SSLContext:
@@ -178,7 +178,7 @@ class ApiCertificates:
     def _own_context(self) -> ssl.SSLContext | None:
         return self._own.context() if self._has_own.is_set() else None
 
-    async def _follow_client_ca(self) -> None:
+    async def _reload_client_ca_on_change(self) -> None:
         await self._has_own.wait()
         await self._own.run()
 
@@ -198,14 +198,14 @@ class ApiCertificates:
             names = certificate.list_certificate_names(
                 self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)]
             )
-            if not await trio.to_thread.run_sync(self._is_current, self._find_cluster(), names):
-                while (cluster := self._find_cluster()) is None:
+            if not await trio.to_thread.run_sync(self._is_current, self._find_up_to_date_cluster(), names):
+                while (cluster := self._find_up_to_date_cluster()) is None:
                     await self._fsm.watch.wait_past(self._fsm.watch.index)
                 await trio.to_thread.run_sync(self._write, cluster, names)
             await trio.to_thread.run_sync(self._own.load)
             self._has_own.set()
 
-    def _find_cluster(self) -> Cluster | None:
+    def _find_up_to_date_cluster(self) -> Cluster | None:
         """Return the cluster's stored record, or None if it may still contain an earlier CA.
 
         That is the case while the local Raft state is older than the CA in the node's identity file, as after a
@@ -220,8 +220,10 @@ class ApiCertificates:
         else:
             # After a CA rotation, only the cluster state has the chain.
             chain_pem = None if self._identity.ca_step else self._identity.ca_pems[0]
-        return certificate.is_certificate_current(self._files, chain_pem, names, now=certificate.utc_now())
+        return certificate.is_certificate_current(self._files, chain_pem, names, now=certificate.get_certificate_time())
 
     def _write(self, cluster: Cluster, names: tuple[str, ...]) -> None:
         ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *self._member_keys.all)
-        certificate.write(self._files, ca, names, now=certificate.utc_now(), chain_pem=cluster.ca_chain_pem)
+        certificate.write(
+            self._files, ca, names, now=certificate.get_certificate_time(), chain_pem=cluster.ca_chain_pem
+        )

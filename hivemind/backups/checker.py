@@ -19,11 +19,11 @@ from consensus.commands import RecordBackupCheck, RecordPointPresence
 from consensus.log.features import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, StackBackup
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.backups.stack_backups import apply_presence, find_expected, get_stack_backup
+from consensus.queries.backups.stack_backups import apply_existence_check, find_expected_backup, get_stack_backup
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.backups.checks import REQUEST_WAIT_S, CheckProgress, add_expected, list_manifests, summarize
+from runtime.backups.checks import REQUEST_WAIT_S, CheckProgress, add_last_good_point, list_manifests, summarize_check
 from runtime.backups.repository.repository import Repository
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.backups.retries import StoreUnavailable, fail_fast
@@ -82,11 +82,11 @@ class BackupChecker:
             with trio.move_on_after(POLL_S):
                 await self._requested.wait()
 
-    def _get_access(self) -> RepositoryAccess | None:
+    def _get_repository_access(self) -> RepositoryAccess | None:
         return None if (policy := self._fsm.state.backup_policy) is None else policy.access
 
     async def _check_all_due(self, requests: Mapping[str, _CheckRequest]) -> None:
-        if (access := self._get_access()) is None:
+        if (access := self._get_repository_access()) is None:
             return
         # Read the rows before listing the repository, so that the listing includes every backup that the rows know of.
         rows = self._fsm.state.stack_backups
@@ -120,9 +120,9 @@ class BackupChecker:
         `listed` maps each recovery point in the repository to the incarnation (ID) of the cluster that wrote it. A
         restored cluster is a new incarnation.
         """
-        if change := self._explain_change(access, row):
+        if change := self._explain_stale_result(access, row):
             return change
-        repository, stack, began_s, good = self._open(), row.stack, trio.current_time(), find_expected(row)
+        repository, stack, began_s, good = self._open(), row.stack, trio.current_time(), find_expected_backup(row)
         own = {point for point, incarnation in listed.items() if incarnation == repository.incarnation}
         has_vanished = row.last_good is not None and row.last_good.point not in listed
         if not (is_requested or has_vanished or self._is_due(row, own)):
@@ -132,9 +132,9 @@ class BackupChecker:
             findings = await repository.survey(stack, before_s=clock.now_s(), is_doubtful=is_doubtful)
             # Ignore the data of failed backups: the repository learns of an interrupted backup only from the next one.
             orphans = {point: names for point, names in findings.orphans.items() if point not in row.failed_points}
-            report = summarize(replace(findings, orphans=orphans))
+            report = summarize_check(replace(findings, orphans=orphans))
             if good is not None and good.point not in report.points:
-                report = await add_expected(repository, stack, report, good.point, listed.get(good.point))
+                report = await add_last_good_point(repository, stack, report, good.point, listed.get(good.point))
         except StoreError as error:
             return await self._record_failure(access, row, error, is_lost=has_vanished)
         self._paused_until_s[stack] = began_s + _PAUSE_FACTOR * (trio.current_time() - began_s)
@@ -147,22 +147,22 @@ class BackupChecker:
             return row.lost is not None
         return _needs_check(row, own, clock.now_s())
 
-    def _explain_change(self, access: RepositoryAccess, row: StackBackup) -> str:
+    def _explain_stale_result(self, access: RepositoryAccess, row: StackBackup) -> str:
         """Return why a check result for `row` would be stale, or "" if it would still be valid."""
         now = get_stack_backup(self._fsm.state, row.stack)
         if now.running is not None:
             return f"a backup of stack {row.stack} is running, and checks it afterwards"
-        if (self._get_access(), now.last, now.check) != (access, row.last, row.check):
+        if (self._get_repository_access(), now.last, now.check) != (access, row.last, row.check):
             return f"the backups of stack {row.stack} have changed during the check"
         return ""
 
     async def _record(self, access: RepositoryAccess, row: StackBackup, report: CheckReport) -> str:
-        if change := self._explain_change(access, row):
+        if change := self._explain_stale_result(access, row):
             return change
         if self._fsm.state.feature_level >= RECORDED_CHECKS:
             await retry_until_committed(self._proposer, RecordBackupCheck(row.stack, row.next_number, report))
-        elif (good := find_expected(row)) is not None:
-            await self._record_presence(row, report.damaged.get(good.point, ""))
+        elif (good := find_expected_backup(row)) is not None:
+            await self._record_last_point_presence(row, report.damaged.get(good.point, ""))
         return ""
 
     async def _record_failure(
@@ -174,15 +174,15 @@ class BackupChecker:
         """
         reason = str(error)[:_MAX_ERROR_CHARACTERS]
         log.info("backups_not_checked", stack=row.stack, reason=reason)
-        if not self._explain_change(access, row):
+        if not self._explain_stale_result(access, row):
             if self._fsm.state.feature_level >= RECORDED_CHECKS and row.check.error != reason:
                 await retry_until_committed(self._proposer, RecordBackupCheck(row.stack, row.next_number, error=reason))
             if is_lost:
-                await self._record_presence(row, reason)
+                await self._record_last_point_presence(row, reason)
         return f"the repository cannot be checked: {reason}"
 
-    async def _record_presence(self, row: StackBackup, problem: str) -> None:
-        if (good := find_expected(row)) is not None and apply_presence(row, good.point, problem) != row:
+    async def _record_last_point_presence(self, row: StackBackup, problem: str) -> None:
+        if (good := find_expected_backup(row)) is not None and apply_existence_check(row, good.point, problem) != row:
             await retry_until_committed(self._proposer, RecordPointPresence(row.stack, good.point, problem))
 
 

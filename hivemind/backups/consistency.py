@@ -91,11 +91,14 @@ class StackCapture:
         by_node = await self._call(services.FINISH, self._homes, Finishing, is_incomplete=bool(self.flaws))
         entries = (entry for own in by_node for entry in own)
         return [
-            replace(entry, warning="; ".join(filter(None, (entry.warning, self._warn_of_dump(entry), self.warning))))
+            replace(
+                entry,
+                warning="; ".join(filter(None, (entry.warning, self._warn_of_partial_mysql_dump(entry), self.warning))),
+            )
             for entry in sorted(entries, key=lambda entry: entry.name)
         ]
 
-    def _warn_of_dump(self, entry: VolumeEntry) -> str:
+    def _warn_of_partial_mysql_dump(self, entry: VolumeEntry) -> str:
         """Return a warning about what a MySQL dump lacks, or "" for other entries.
 
         A restore loads the dump into an empty volume, which then has only the accounts that the image creates.
@@ -146,13 +149,13 @@ class StackCapture:
             if attempt:
                 # Let the application catch up with its requests.
                 await trio.sleep(self._limit_s / 2)
-            if not (problem := await self._try_once(volumes, self._limit_s)):
+            if not (problem := await self._try_frozen_capture(volumes, self._limit_s)):
                 return ""
             if problem == services.NO_FREEZER:
                 break
-        return await self._try_once(volumes, 0.0) if may_run else problem
+        return await self._try_frozen_capture(volumes, 0.0) if may_run else problem
 
-    async def _try_once(self, volumes: Collection[str], limit_s: float) -> str:
+    async def _try_frozen_capture(self, volumes: Collection[str], limit_s: float) -> str:
         await self._call(services.PREPARE, volumes, Step)
         await self._call(services.FREEZE, volumes, Freezing, limit_s=limit_s)
         return max(await self._call(services.CAPTURE, volumes, Step), default="")

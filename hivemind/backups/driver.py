@@ -18,13 +18,13 @@ from consensus.model.backup_policy import CheckReport, PointReport, PointRun
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import plan_host_paths
 from consensus.queries.backups.stack_backups import get_stack_backup
-from consensus.replica.background_proposals import retry_until_committed, try_command
+from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
-from hivemind.backups.run import RunDeps, StackBackupRun
-from hivemind.orchestrator.leading import while_leading
+from hivemind.backups.run import BackupRunDeps, StackBackupRun
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.backups.checks import summarize
-from runtime.supervision.error_boundary import catch_and_report, explain, report_error
+from runtime.backups.checks import summarize_check
+from runtime.supervision.error_boundary import catch_and_report, explain_unexpected_error, report_error
 from runtime.volumes.backups.retries import fail_fast
 
 log = structlog.get_logger()
@@ -44,13 +44,13 @@ class BackupDriver:
     `proposer` must submit only to the local Raft node.
     """
 
-    def __init__(self, deps: RunDeps, proposer: Proposer, raft: RaftView) -> None:
+    def __init__(self, deps: BackupRunDeps, proposer: Proposer, raft: RaftView) -> None:
         self._deps = deps
         self._proposer = proposer
         self._raft = raft
 
     async def run(self) -> None:
-        await while_leading(self._raft, lambda _term: _BackupScheduler(self._deps, self._proposer).run())
+        await run_while_leader(self._raft, lambda _term: _BackupScheduler(self._deps, self._proposer).run())
 
 
 class _BackupScheduler:
@@ -59,7 +59,7 @@ class _BackupScheduler:
     Each node works on only one stack at a time, so two backups never wait for each other on a node.
     """
 
-    def __init__(self, deps: RunDeps, proposer: Proposer) -> None:
+    def __init__(self, deps: BackupRunDeps, proposer: Proposer) -> None:
         self._deps = deps
         self._fsm = deps.fsm
         self._proposer = proposer
@@ -75,7 +75,7 @@ class _BackupScheduler:
                 state = self._fsm.state
                 changed = set(state.stack_backups.diff(rows))
                 if trio.current_time() >= sweep_at_s or state.backup_policies is not policies:
-                    covered = stack_backups.list_stacks(state) if state.backup_policies else ()
+                    covered = stack_backups.list_covered_stacks(state) if state.backup_policies else ()
                     changed.update(covered, state.stack_backups, self._due)
                     sweep_at_s = trio.current_time() + _SWEEP_S
                 rows, policies = state.stack_backups, state.backup_policies
@@ -84,7 +84,7 @@ class _BackupScheduler:
                     with catch_and_report(f"backup of stack {stack}"):
                         await self._reschedule(stack)
                     await trio.lowlevel.checkpoint()
-                self._begin_due(nursery)
+                self._start_due_backups(nursery)
                 next_s = min((at_s for at_s, _ in self._due.values()), default=math.inf) - clock.now_s()
                 pause_s = max(_POLL_S, min(next_s, sweep_at_s - trio.current_time()))
                 with trio.move_on_after(pause_s if rows or policies else math.inf):
@@ -93,25 +93,25 @@ class _BackupScheduler:
     async def _reschedule(self, stack: str) -> None:
         state, row = self._fsm.state, get_stack_backup(self._fsm.state, stack)
         self._due.pop(stack, None)
-        if not stack_backups.is_covered(state, stack):
+        if not stack_backups.is_covered_by_policy(state, stack):
             self._delayed_s.pop(stack, None)
             if stack in state.stack_backups:
-                await try_command(self._proposer, ForgetStackBackup(stack))
+                await try_propose(self._proposer, ForgetStackBackup(stack))
         elif row.running is None:
-            nodes = {each.node_id for each in stack_backups.list_captured_volumes(state, stack)}
+            nodes = {each.node_id for each in stack_backups.list_volumes_to_back_up(state, stack)}
             nodes.update(plan_host_paths(state, row, clock.now_s())[0].values())
             self._due[stack] = self._compute_due_s(stack), nodes
         elif stack not in self._active:
-            await try_command(self._proposer, EndStackBackup(stack, row.running.point, _INTERRUPTED))
+            await try_propose(self._proposer, EndStackBackup(stack, row.running.point, _INTERRUPTED))
 
     def _compute_due_s(self, stack: str) -> float:
-        if not stack_backups.is_covered(self._fsm.state, stack):
+        if not stack_backups.is_covered_by_policy(self._fsm.state, stack):
             return math.inf
         if get_stack_backup(self._fsm.state, stack).is_requested:
             return 0.0
-        return stack_backups.compute_due_s(self._fsm.state, stack, clock.now_s())
+        return stack_backups.compute_next_backup_s(self._fsm.state, stack, clock.now_s())
 
-    def _begin_due(self, nursery: trio.Nursery) -> None:
+    def _start_due_backups(self, nursery: trio.Nursery) -> None:
         now_s, busy = clock.now_s(), {node for nodes in self._active.values() for node in nodes}
         for _, stack in sorted((at_s, stack) for stack, (at_s, _) in self._due.items() if at_s <= now_s):
             nodes = self._due[stack][1]
@@ -144,20 +144,20 @@ class _BackupScheduler:
                 log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.error)
                 self._active[stack] = set()
                 await retry_until_committed(
-                    self._proposer, EndStackBackup(stack, run.point, report, self._report_check(work))
+                    self._proposer, EndStackBackup(stack, run.point, report, self._make_check_report(work))
                 )
                 # Prune after a failure too, because the leftovers of failed backups may be what filled the target.
                 with fail_fast():
                     if not report.is_stored and (warning := await work.prune()):
                         log.info("stack_backup_not_pruned", stack=stack, reason=warning)
-                if not report.is_stored and (check := self._report_check(work)) is not None:
+                if not report.is_stored and (check := self._make_check_report(work)) is not None:
                     await retry_until_committed(self._proposer, RecordBackupCheck(stack, run.number + 1, check))
         del self._active[stack]
 
-    def _report_check(self, work: StackBackupRun) -> CheckReport | None:
+    def _make_check_report(self, work: StackBackupRun) -> CheckReport | None:
         if work.findings is None or self._fsm.state.feature_level < RECORDED_CHECKS:
             return None
-        return summarize(work.findings)
+        return summarize_check(work.findings)
 
     async def _run_backup(self, stack: str, run: PointRun, work: StackBackupRun) -> PointReport:
         """Run the backup and return its report.
@@ -177,6 +177,6 @@ class _BackupScheduler:
                 report = await work.make()
             except Exception as error:
                 report_error(f"backup of stack {stack}", error)
-                report = PointReport(error=explain(error))
+                report = PointReport(error=explain_unexpected_error(error))
             nursery.cancel_scope.cancel()
         return report

@@ -9,7 +9,7 @@ from consensus.model.image_pin import images_of
 from consensus.model.node import Node, NodeStatus
 from consensus.model.recovery_point import SavedImage
 from consensus.model.stack_contents import StackContents
-from consensus.queries.backups.backup_images import list_external_images, name_gap
+from consensus.queries.backups.backup_images import list_external_images, make_uncovered_image_key
 from consensus.queries.backups.stack_backups import list_workloads
 from consensus.store.state import State
 from runtime.backups.engine_images import STORE_IMAGE, StoreRequest
@@ -23,7 +23,7 @@ from runtime.volumes.backups.store import StoreError
 _MAX_REASON_CHARACTERS = 500
 
 
-class StackImages:
+class StackImageBackup:
     """Stores the images of a stack for one recovery point. Failing to get an image does not fail the backup.
 
     Attributes:
@@ -46,12 +46,12 @@ class StackImages:
         """Upload the stack's images to the backup repository. Does nothing below feature level 7."""
         names = list_external_images(self._contents)
         if self._contents.backup_settings.images is False:
-            self.gaps = dict.fromkeys(map(name_gap, names), "excluded")
+            self.gaps = dict.fromkeys(map(make_uncovered_image_key, names), "excluded")
         elif names and repository.writes_restic:
             try:
                 await self._store_all(repository, names)
             except StoreError as error:
-                self.gaps = dict.fromkeys(map(name_gap, names), str(error)[:_MAX_REASON_CHARACTERS])
+                self.gaps = dict.fromkeys(map(make_uncovered_image_key, names), str(error)[:_MAX_REASON_CHARACTERS])
 
     async def _store_all(self, repository: Repository, names: Sequence[str]) -> None:
         contents = self._contents
@@ -62,9 +62,9 @@ class StackImages:
         folder = await BlobFolder.open(repository) if known else None
         intact = [each for each in known if folder is not None and await _is_intact(folder, each)]
         for name in names:
-            self.saved += await self._store_one(name, tuple(each for each in intact if each.name == name))
+            self.saved += await self._store_image(name, tuple(each for each in intact if each.name == name))
 
-    async def _store_one(self, name: str, known: tuple[SavedImage, ...]) -> Sequence[SavedImage]:
+    async def _store_image(self, name: str, known: tuple[SavedImage, ...]) -> Sequence[SavedImage]:
         """Store an image once for each architecture on which it runs.
 
         `known` has copies from earlier backups. They are trusted only if `name` has a digest, because a tag may have
@@ -96,7 +96,7 @@ class StackImages:
         if able and not (saved or known or problems or self._is_never_pulled(name)):
             await ask(able[0], pulls=True)
         if not saved and (problems or not known):
-            self.gaps[name_gap(name)] = next(iter(problems), "no node has it")[:_MAX_REASON_CHARACTERS]
+            self.gaps[make_uncovered_image_key(name)] = next(iter(problems), "no node has it")[:_MAX_REASON_CHARACTERS]
             return ()
         return saved or known
 

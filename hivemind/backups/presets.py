@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from api.formats.compose.extensions.databases import list_start_words
-from api.stacks.catalog.servers import Server, find_server, is_below
+from api.formats.compose.extensions.databases import list_command_line_words
+from api.stacks.catalog.servers import DatabaseServer, find_server, is_at_or_below
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
 from consensus.model.namespace import short
@@ -12,7 +12,7 @@ from consensus.store.state import State
 from runtime.engine.image_facts import ImageFacts
 
 
-def find_dump(state: State, volume: str) -> Dump | None:
+def find_dump_preset(state: State, volume: str) -> Dump | None:
     """Return the dump preset for the known database server that runs on the volume.
 
     Returns None if there is no such server, or if other containers may store files in the volume too.
@@ -29,7 +29,7 @@ def find_dump(state: State, volume: str) -> Dump | None:
     server = _find_server(spec)
     if server is None or server.preset is None:
         return None
-    mounts = (mount for mount in spec.volumes if is_below(server.directory, mount.mount_path))
+    mounts = (mount for mount in spec.volumes if is_at_or_below(server.directory, mount.mount_path))
     data = max(mounts, key=lambda mount: len(mount.mount_path), default=None)
     return Dump(app=short(spec.name), preset=server.preset) if data is not None and data.name == volume else None
 
@@ -38,5 +38,5 @@ def is_database(spec: AppSpec) -> bool:
     return spec.database is not None or _find_server(spec) is not None
 
 
-def _find_server(spec: AppSpec) -> Server | None:
-    return find_server(spec, ImageFacts(), " ".join(["", *list_start_words(spec)]))
+def _find_server(spec: AppSpec) -> DatabaseServer | None:
+    return find_server(spec, ImageFacts(), " ".join(["", *list_command_line_words(spec)]))

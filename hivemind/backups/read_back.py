@@ -46,7 +46,7 @@ _POLL_S = 5.0
 _REGISTRY_TIMEOUT_S = 60.0
 
 
-class Selection(Struct, frozen=True):
+class ObjectSelection(Struct, frozen=True):
     """The repository objects that one restore test reads.
 
     The next test continues at `cursor`, which is "" if this test reads all objects.
@@ -57,10 +57,10 @@ class Selection(Struct, frozen=True):
     cursor: str = ""
 
 
-def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | None) -> Selection:
+def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | None) -> ObjectSelection:
     """Select the objects after `cursor` that fit into `limit_bytes`. At least one object is always selected."""
     if limit_bytes is None or sum(sizes.values()) <= limit_bytes or not sizes:
-        return Selection(frozenset(sizes), sum(sizes.values()))
+        return ObjectSelection(frozenset(sizes), sum(sizes.values()))
     names = {hashlib.sha256(name.encode()).hexdigest()[:16]: name for name in sizes}
     keys, chosen, size_bytes = sorted(names), list[str](), 0
     start = bisect_right(keys, cursor)
@@ -69,7 +69,7 @@ def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | Non
             break
         chosen.append(key)
         size_bytes += sizes[names[key]]
-    return Selection(frozenset(names[key] for key in chosen), size_bytes, chosen[-1])
+    return ObjectSelection(frozenset(names[key] for key in chosen), size_bytes, chosen[-1])
 
 
 class RecoveryPointVerifier:
@@ -95,7 +95,7 @@ class RecoveryPointVerifier:
         self._data = await repository.list_objects(point)
         self.sizes = dict(self._data)
         for digest in sorted(point.image_blobs):
-            with self._name_image(digest):
+            with self._add_image_name_to_errors(digest):
                 self.sizes[digest] = await self._images.measure(digest)
         for volume in point.volumes:
             is_archived = volume.app and archives_wal(state, qualified(point.name, volume.name))
@@ -103,21 +103,21 @@ class RecoveryPointVerifier:
                 archive = RepositoryArchive(repository, point.name, volume.name, [point.incarnation])
                 is_running = any(each.serving for each in state.list_app_tasks(qualified(point.name, volume.app)))
                 chunks = await _wait_for_wal(archive, volume.name) if is_running else await _list_wal(archive)
-                sizes = await archive.measure_entries()
+                sizes = await archive.measure_object_sizes()
                 self._wal.append((volume, archive, [*sizes]))
                 self.sizes |= {each.name: sizes[each] for each in chunks if each in sizes}
 
     async def read_data(self, names: Collection[str]) -> None:
         """Read and verify the objects in `names` that hold the point's volume data."""
-        await self._repository.read_objects(self._point, [each for each in self._data if each in names])
+        await self._repository.verify_objects(self._point, [each for each in self._data if each in names])
 
-    async def read_unrestored(self) -> None:
+    async def read_host_paths_and_project(self) -> None:
         """Read and verify the host paths and the Compose project, which a restore test never restores."""
         point = replace(self._point, volumes=tuple(each for each in self._point.volumes if each.host_path))
         if point.snapshots:
-            await self._repository.read_objects(point, list(await self._repository.list_objects(point)))
+            await self._repository.verify_objects(point, list(await self._repository.list_objects(point)))
 
-    async def read_rest(self, names: Collection[str]) -> None:
+    async def read_images_and_wal(self, names: Collection[str]) -> None:
         """Read and verify the objects in `names` that a restore into a running cluster would not read.
 
         These are the images and the WAL.
@@ -128,10 +128,14 @@ class RecoveryPointVerifier:
             skipped = [each for each in entries if isinstance(each, Chunk) and each.name not in names]
             # A database that was stopped during the backup has no base backup in this point, which is not a loss.
             catalog = await archive.read_catalog()
-            is_base = any(self._point.id in catalog.map_bases(each).values() for each in catalog.histories)
+            is_base = any(self._point.id in catalog.map_bases_to_backups(each).values() for each in catalog.histories)
             try:
                 await verify_archive(
-                    archive, line=volume.line if is_base else None, check_backup=_skip, archiver=None, skipped=skipped
+                    archive,
+                    line=volume.line if is_base else None,
+                    check_backup=_skip_base_backup_check,
+                    archiver=None,
+                    skipped=skipped,
                 )
             except VolumeError as error:
                 raise RepositoryDamaged(f"volume {volume.name}: {error}") from error
@@ -141,7 +145,7 @@ class RecoveryPointVerifier:
         failures = []
         for digest in sorted(digests):
             try:
-                with self._name_image(digest):
+                with self._add_image_name_to_errors(digest):
                     await self._images.check(digest)
             except RepositoryDamaged as error:
                 failures.append(error)
@@ -149,7 +153,7 @@ class RecoveryPointVerifier:
             raise failures[0]
 
     @contextmanager
-    def _name_image(self, digest: str) -> Iterator[None]:
+    def _add_image_name_to_errors(self, digest: str) -> Iterator[None]:
         try:
             yield
         except RepositoryDamaged as error:
@@ -157,7 +161,7 @@ class RecoveryPointVerifier:
             raise RepositoryDamaged(f"image {next(names, 'of the stack').partition('@')[0]}: {error}") from error
 
 
-async def _skip(_point: str) -> None:
+async def _skip_base_backup_check(_point: str) -> None:
     """Skip verifying a base backup. Each base backup is a recovery point, and has its own test."""
 
 

@@ -7,8 +7,8 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from consensus.clock_steps import NO_STEPS, Steps
-from consensus.model.quantity import size_text
+from consensus.clock_steps import NO_STEPS, ClockJumps
+from consensus.model.quantity import format_size
 from consensus.model.recovery_point import RecoveryPoint, list_expired
 from consensus.queries.backups.deploy_points import list_fallback_points
 from consensus.queries.backups.stack_backups import list_points_in_use
@@ -20,24 +20,24 @@ _MIN_DROP_BYTES = 64 << 10
 """The minimum shrinkage that counts as a drop, because temporary files come and go in small volumes."""
 
 
-def list_protected(
-    state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps = NO_STEPS
+def list_protected_points(
+    state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: ClockJumps = NO_STEPS
 ) -> set[str]:
     """Return the IDs of the recovery points that pruning must keep even if the retention policy would delete them."""
     hours = 0 if state.backup_policy is None else state.backup_policy.settings.keep_hours
     delayed = [replace(each, at_s=each.at_s + steps.delay_s(each.at_s)) for each in newest_first]
     return {
         *list_points_in_use(state),
-        *list_last_of_replaced(delayed, now_s),
+        *list_last_points_of_lineages(delayed, now_s),
         *list_fallback_points(state, stack, newest_first, now_s, steps),
-        *list_recent(newest_first, hours),
+        *list_recent_points(newest_first, hours),
         *list_points_before_shrinkage(delayed, now_s),
-        *_list_retained_without_steps(state, newest_first, now_s, steps),
+        *_list_kept_without_clock_jumps(state, newest_first, now_s, steps),
     }
 
 
-def _list_retained_without_steps(
-    state: State, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps
+def _list_kept_without_clock_jumps(
+    state: State, newest_first: Sequence[RecoveryPoint], now_s: float, steps: ClockJumps
 ) -> set[str]:
     """Return the IDs of the points that the policy would keep if the clock had never jumped.
 
@@ -45,7 +45,7 @@ def _list_retained_without_steps(
     monthly point. The dates are converted both to the current clock and to the oldest point's clock, because either may
     be the correct one.
     """
-    shifts_s = [steps.convert_s(each.at_s, now_s) - each.at_s for each in newest_first]
+    shifts_s = [steps.to_current_clock_s(each.at_s, now_s) - each.at_s for each in newest_first]
     if state.backup_policy is None or not any(shifts_s):
         return set()
     settings, kept = state.backup_policy.settings, set[str]()
@@ -53,11 +53,11 @@ def _list_retained_without_steps(
         pairs = zip(newest_first, shifts_s, strict=True)
         points = [replace(each, at_s=each.at_s + shift_s - base_s) for each, shift_s in pairs]
         kept |= {each.id for each in points} - {each.id for each in list_expired(points, settings.keep)}
-        kept.update(list_recent(points, settings.keep_hours))
+        kept.update(list_recent_points(points, settings.keep_hours))
     return kept
 
 
-def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
+def list_last_points_of_lineages(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
     """Yield the ID of the last complete point of each volume lineage, unless that data was replaced long ago.
 
     A volume starts a new lineage when its data is replaced. Without this rule, a few backups of an empty volume, as
@@ -73,7 +73,7 @@ def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -
             return
 
 
-def list_recent(newest_first: Sequence[RecoveryPoint], hours: int) -> Iterator[str]:
+def list_recent_points(newest_first: Sequence[RecoveryPoint], hours: int) -> Iterator[str]:
     """Yield the IDs of the points within the last `hours`, counted back from the newest point.
 
     The window is not measured from the current time, so neither a pause in backups nor a clock jump expires these
@@ -91,14 +91,18 @@ def list_recent(newest_first: Sequence[RecoveryPoint], hours: int) -> Iterator[s
 def list_points_before_shrinkage(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
     """Yield the id of each complete point after which a volume shrank sharply, unless that was long ago."""
     for point, older in pairwise(each for each in newest_first if each.complete):
-        if point.at_s >= now_s - REPLACED_KEPT_S and any(_describe_drops(point, older)):
+        if point.at_s >= now_s - REPLACED_KEPT_S and any(_describe_shrunken_volumes(point, older)):
             yield older.id
 
 
 def warn_of_shrinkage(newest_first: Sequence[RecoveryPoint]) -> str:
     """Return a warning if the newest point has much less data than the previous complete point, or else ""."""
     older = next((each for each in newest_first[1:] if each.complete), None)
-    if older is None or not newest_first[0].complete or not (drops := list(_describe_drops(newest_first[0], older))):
+    if (
+        older is None
+        or not newest_first[0].complete
+        or not (drops := list(_describe_shrunken_volumes(newest_first[0], older)))
+    ):
         return ""
     return (
         f"{', '.join(drops)}. The previous recovery point is kept for {REPLACED_KEPT_DAYS} days: `hivemind backup"
@@ -106,14 +110,14 @@ def warn_of_shrinkage(newest_first: Sequence[RecoveryPoint]) -> str:
     )
 
 
-def _describe_drops(point: RecoveryPoint, older: RecoveryPoint) -> Iterator[str]:
+def _describe_shrunken_volumes(point: RecoveryPoint, older: RecoveryPoint) -> Iterator[str]:
     """Describe each volume that shrank to less than half of its size between `older` and `point`.
 
-    A dump is never compared with a file backup. Replaced data is not compared either, because `list_last_of_replaced`
-    protects it.
+    A dump is never compared with a file backup. Replaced data is not compared either, because
+    `list_last_points_of_lineages` protects it.
     """
     sizes = {(each.name, each.line, bool(each.dump)): each.data.size_bytes for each in older.volumes}
     for each in point.volumes:
         before, now = sizes.get((each.name, each.line, bool(each.dump)), 0), each.data.size_bytes
         if before > 2 * now and (not now or before - now >= _MIN_DROP_BYTES):
-            yield f"{each.title} shrank from {size_text(before)} to {size_text(now)}"
+            yield f"{each.title} shrank from {format_size(before)} to {format_size(now)}"

@@ -12,7 +12,7 @@ from consensus import clock
 from consensus.log.features import PROJECT_SNAPSHOTS, SELECTED_FILES
 from consensus.model.backup import Dump
 from consensus.model.backup_policy import PointReport, PointRun
-from consensus.model.backup_selection import list_patterns
+from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.namespace import short
 from consensus.model.quantity import duration_s
@@ -21,7 +21,7 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import plan_host_paths
-from consensus.queries.backups.restores import may_prune, name_by_digest
+from consensus.queries.backups.restores import format_digest_reference, may_prune_recovery_points
 from consensus.queries.backups.verify_budget import compute_limit_bytes
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.queries.volumes.architectures import find_architecture
@@ -31,9 +31,9 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
-from hivemind.backups.images import StackImages
-from hivemind.backups.presets import find_dump
-from hivemind.backups.retention import list_protected, warn_of_shrinkage
+from hivemind.backups.images import StackImageBackup
+from hivemind.backups.presets import find_dump_preset
+from hivemind.backups.retention import list_protected_points, warn_of_shrinkage
 from runtime.backups.capture.services import CHECK_PATH
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.findings import Findings
@@ -52,7 +52,7 @@ _MAX_MESSAGE_CHARACTERS = 2000
 _MAX_GAPS = 1000
 
 
-class RunDeps(Struct, frozen=True, kw_only=True):
+class BackupRunDeps(Struct, frozen=True, kw_only=True):
     """The dependencies of a stack backup.
 
     `collect` blocks, and raises SecretUnavailable. `store_images` and `add_project` raise StoreError.
@@ -74,7 +74,7 @@ class StackBackupRun:
             no check was done. `make` calls `prune` once the recovery point is stored.
     """
 
-    def __init__(self, deps: RunDeps, stack: str, run: PointRun) -> None:
+    def __init__(self, deps: BackupRunDeps, stack: str, run: PointRun) -> None:
         self.findings: Findings | None = None
         self._deps = deps
         self._stack = stack
@@ -106,7 +106,7 @@ class StackBackupRun:
         if self._is_stored and not is_pruned:
             await self._repair_index(warnings)
         try:
-            if stack_backups.is_covered(fsm.state, stack):
+            if stack_backups.is_covered_by_policy(fsm.state, stack):
                 self.findings = await self._deps.repositories.open().survey(
                     stack, before_s=self._run.started_at_s, is_doubtful=_has_failed_test(fsm.state, stack)
                 )
@@ -131,19 +131,19 @@ class StackBackupRun:
         # If the stack was deleted during this backup, the state has no record of the failure.
         failed = row.failed_points | (set() if self._is_stored else {self._run.point})
         await repository.record_failures(stack, failed)
-        if (policy := fsm.state.backup_policy) is None or not stack_backups.is_covered(fsm.state, stack):
+        if (policy := fsm.state.backup_policy) is None or not stack_backups.is_covered_by_policy(fsm.state, stack):
             return False
         points = (await repository.list_points(stack, repository.incarnation)).points
         warnings.append(warn_of_shrinkage(points) if points and points[0].id == self._run.point else "")
-        if not repository.is_append_only and may_prune(fsm.state, stack, clock.now_s()):
+        if not repository.is_append_only and may_prune_recovery_points(fsm.state, stack, clock.now_s()):
             keep = policy.settings.keep
-            protect = list_protected(fsm.state, stack, points, clock.expiry_s(began_s), clock.get_steps())
+            protect = list_protected_points(fsm.state, stack, points, clock.expiry_s(began_s), clock.get_steps())
             pruned = await repository.prune(stack, keep, before_s=began_s, protect=protect, failed=failed)
             warnings.append(pruned.warning)
             return True
         return False
 
-    async def _should_read_back(self, repository: Repository) -> bool:
+    async def _should_verify_reused_data(self, repository: Repository) -> bool:
         """Return whether this backup must verify the stored data that it reuses.
 
         A restore test marks the damaged packs that it reads, and backups replace those anyway. But a failing test stops
@@ -164,14 +164,14 @@ class StackBackupRun:
     async def _make(self) -> PointReport:
         fsm, stack, repository = self._deps.fsm, self._stack, self._deps.repositories.open()
         paths, unread = await self._find_host_paths()
-        copies, excludes = _map_copies(fsm.state, stack), _map_excludes(fsm.state, stack, paths)
+        copies, excludes = _map_live_volume_copies(fsm.state, stack), _map_excludes(fsm.state, stack, paths)
         capture, too_busy = self._plan(fsm.state, paths)
         await repository.check()
         row = stack_backups.get_stack_backup(fsm.state, stack)
         await repository.record_failures(stack, row.failed_points)
         if (previous := row.last_good if row.lost is None else row.lost.result) is not None:
-            await repository.expect_point(stack, previous.point)
-        await capture.open(too_busy, excludes, is_full=await self._should_read_back(repository))
+            await repository.record_expected_point(stack, previous.point)
+        await capture.open(too_busy, excludes, is_full=await self._should_verify_reused_data(repository))
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
         state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
@@ -179,7 +179,7 @@ class StackBackupRun:
         await capture.capture()
         self._require_unchanged(state, copies)
         contents = await trio.to_thread.run_sync(self._deps.collect, state, stack)
-        point = self._describe(state, repository, at_s, unread)
+        point = self._make_initial_point(state, repository, at_s, unread)
         del state
         volumes = _set_database_apps(contents, await capture.finish())
         volumes = tuple(replace(each, architecture=find_architecture(fsm.state, each.node)) for each in volumes)
@@ -189,9 +189,9 @@ class StackBackupRun:
         except StoreError as error:
             # Keep the data anyway, because an image can be rebuilt.
             flaws.append(str(error))
-        outside = StackImages(self._deps.nodes, fsm.state, contents)
+        outside = StackImageBackup(self._deps.nodes, fsm.state, contents)
         await outside.store(repository)
-        images = (*_list_own_images(contents, by_name=repository.writes_restic), *outside.saved)
+        images = (*_list_cluster_registry_images(contents, by_name=repository.writes_restic), *outside.saved)
         point = replace(point, uncovered=point.uncovered | outside.gaps, covers_images=repository.writes_restic)
         point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
         encoded, project_warning = await trio.to_thread.run_sync(encode_contents, contents), ""
@@ -232,11 +232,11 @@ class StackBackupRun:
         if delay := stack_backups.explain_delay(state, stack):
             raise VolumeError(f"it cannot start, because it is still {delay}")
         homes, dumps, row = dict(paths), dict[str, Dump](), stack_backups.get_stack_backup(state, stack)
-        for volume in stack_backups.list_captured_volumes(state, stack):
+        for volume in stack_backups.list_volumes_to_back_up(state, stack):
             if problem := stack_backups.explain_unreadable(state, volume):
                 raise VolumeNotHere(problem)
             homes[volume.name] = volume.node_id or ""
-            if dump := find_dump(state, volume.name):
+            if dump := find_dump_preset(state, volume.name):
                 dumps[volume.name] = dump
         last = row.last.report.volumes if row.last is not None and self._run.number % _DUMPS_IN_A_ROW else {}
         too_busy = [name for name in dumps if last.get(short(name)) == "dump" and not is_in_pool(state, name)]
@@ -254,10 +254,12 @@ class StackBackupRun:
         is_deployed = find_newest_deploy(state, stack) != find_newest_deploy(before, stack)
         is_deployed |= not _list_deployments_with_hooks(state, stack) <= _list_deployments_with_hooks(before, stack)
         is_removed = self._had_workloads and not stack_backups.list_workloads(state, stack)
-        if is_deployed or is_removed or _map_copies(state, stack) != copies:
+        if is_deployed or is_removed or _map_live_volume_copies(state, stack) != copies:
             raise VolumeBusy("the stack changed during the backup")
 
-    def _describe(self, state: State, repository: Repository, at_s: float, unread: dict[str, str]) -> RecoveryPoint:
+    def _make_initial_point(
+        self, state: State, repository: Repository, at_s: float, unread: dict[str, str]
+    ) -> RecoveryPoint:
         stack, settings = self._stack, stack_backups.get_stack_backup(state, self._stack).settings
         excluded = {name: "excluded" for name in settings.exclude if ":" not in name}
         for name, patterns in _map_excludes(state, stack, settings.included).items():
@@ -273,8 +275,8 @@ class StackBackupRun:
         )
 
 
-def _list_own_images(contents: StackContents, *, by_name: bool) -> tuple[str | SavedImage, ...]:
-    versions = {name_by_digest(image, each): each for image in contents.images for each in image.versions}
+def _list_cluster_registry_images(contents: StackContents, *, by_name: bool) -> tuple[str | SavedImage, ...]:
+    versions = {format_digest_reference(image, each): each for image in contents.images for each in image.versions}
     if by_name:
         return tuple(SavedImage(name=name, blobs=tuple(each.blobs)) for name, each in versions.items() if each.blobs)
     return tuple(sorted({digest for each in versions.values() for digest in each.blobs}))
@@ -292,15 +294,15 @@ def _map_excludes(state: State, stack: str, paths: Iterable[str]) -> dict[str, t
     """Return the exclude patterns of each volume key and host path."""
     exclusions, volumes = (
         stack_backups.get_stack_backup(state, stack).settings.exclude,
-        stack_backups.list_captured_volumes(state, stack),
+        stack_backups.list_volumes_to_back_up(state, stack),
     )
-    found = {each.name: stack_backups.list_volume_patterns(state, each) for each in volumes}
-    found |= {path: list_patterns(exclusions, path) for path in sorted(paths)}
+    found = {each.name: stack_backups.list_exclude_patterns(state, each) for each in volumes}
+    found |= {path: list_exclusion_patterns(exclusions, path) for path in sorted(paths)}
     return {name: patterns for name, patterns in found.items() if patterns and state.feature_level >= SELECTED_FILES}
 
 
-def _map_copies(state: State, stack: str) -> dict[str, object]:
-    volumes = stack_backups.list_captured_volumes(state, stack)
+def _map_live_volume_copies(state: State, stack: str) -> dict[str, object]:
+    volumes = stack_backups.list_volumes_to_back_up(state, stack)
     return {each.name: find_live_copy(state, each.name, each.node_id) for each in volumes}
 
 

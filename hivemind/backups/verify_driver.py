@@ -13,19 +13,19 @@ import trio
 from api.dispatch.call import Services
 from consensus.commands import BeginRestoreTest, DeleteTestClone, EndRestoreTest
 from consensus.model.clone import Clone, RestoreTestResult
-from consensus.queries.backups.clones import compute_test_due_s, has_ended, is_occupied
+from consensus.queries.backups.clones import compute_test_due_s, is_leftover_test_clone, is_namespace_occupied
 from consensus.queries.backups.restores import find_open_restore, list_open_restores
 from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.queries.backups.verify_budget import compute_limit_bytes
 from consensus.queries.stacks.previews import has_objects
-from consensus.replica.background_proposals import retry_until_committed, try_command
+from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from hivemind.backups.read_back import CheckState, IsInRegistry
 from hivemind.backups.verify_run import RestoreTestRun
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.supervision.error_boundary import catch_and_report, explain, report_error
+from runtime.supervision.error_boundary import catch_and_report, explain_unexpected_error, report_error
 
 _SWEEP_S = 60.0
 _POLL_S = 1.0
@@ -56,27 +56,29 @@ class RestoreTestDriver:
         self._raft = raft
 
     async def run(self) -> None:
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         for row in [row for row in self._fsm.state.stack_backups.values() if row.tests.namespace]:
             await retry_until_committed(self._proposer, EndRestoreTest(row.stack, row.tests.namespace, _INTERRUPTED))
         while True:
             inputs = self._fsm.state.select("stack_backups", "backup_policies", "clones")
-            for name in [name for name, clone in self._fsm.state.clones.items() if has_ended(self._fsm.state, clone)]:
+            for name in [
+                name for name, clone in self._fsm.state.clones.items() if is_leftover_test_clone(self._fsm.state, clone)
+            ]:
                 await self._delete(name)
-            if (stack := await self._choose()) is not None:
+            if (stack := await self._choose_stack_to_test()) is not None:
                 await self._test(stack)
             await trio.sleep(_POLL_S)
             with trio.move_on_after(_SWEEP_S if any(inputs.values()) else math.inf):
                 await self._fsm.wait_for_change(**inputs)
 
-    async def _choose(self) -> str | None:
+    async def _choose_stack_to_test(self) -> str | None:
         """Return the stack to test now, if any. Scheduled tests yield to backups and to real restores."""
         state, now_s = self._fsm.state, self._services.deps.now_s()
         rows = sorted(state.stack_backups.values(), key=lambda row: (row.tests.ended_at_s or 0.0, row.stack))
         requested = next((row.stack for row in rows if row.tests.is_requested), None)
-        if requested is not None or list_open_restores(state) or state.get_members(lookups.RUNNING_BACKUPS, True):
+        if requested is not None or list_open_restores(state) or state.get_indexed_keys(lookups.RUNNING_BACKUPS, True):
             return requested
         for row in rows:
             with catch_and_report(f"restore test of stack {row.stack}"):
@@ -102,7 +104,7 @@ class RestoreTestDriver:
             result = await run.run(wanted, None if is_requested else compute_limit_bytes(self._fsm.state, row, now_s))
         except Exception as error:
             report_error(f"restore test of stack {stack}", error)
-            result = RestoreTestResult("skipped", explain(error))
+            result = RestoreTestResult("skipped", explain_unexpected_error(error))
         await retry_until_committed(self._proposer, EndRestoreTest(stack, name, result))
         with trio.move_on_after(_STOP_WAIT_S):
             while name in self._fsm.state.clones:
@@ -114,6 +116,6 @@ class RestoreTestDriver:
         if (
             has_objects(self._fsm.state, name)
             or find_open_restore(self._fsm.state, name)
-            or not is_occupied(self._fsm.state, name)
+            or not is_namespace_occupied(self._fsm.state, name)
         ):
-            await try_command(self._proposer, DeleteTestClone(name))
+            await try_propose(self._proposer, DeleteTestClone(name))

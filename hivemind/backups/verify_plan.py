@@ -7,17 +7,17 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.clones import is_shared, list_node_access
+from api.deploy_engine.clones import is_shared, list_host_access_fields
 from api.restores.cloning import isolate_contents
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.clone import Clone
 from consensus.model.namespace import qualified
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from consensus.model.stack_contents import StackContents
 from consensus.store.state import State
-from hivemind.orchestrator.placing.dry_run import place_replicas
+from hivemind.orchestrator.placing.dry_run import simulate_replica_placement
 from runtime.node.disks import Disk
 from runtime.node.resource_sample import NodeVitals
 
@@ -45,7 +45,7 @@ class ResourceNeeds(Struct, frozen=True):
     memory_bytes: Mapping[str, int]
 
 
-def plan_test(
+def plan_restore_test(
     state: State, clone: Clone, saved: StackContents, needs: ResourceNeeds, vitals: Mapping[str, NodeVitals]
 ) -> tuple[StackContents, str]:
     """Return the stack contents that a restore test restores, and why its apps cannot start ("" if they can).
@@ -53,7 +53,7 @@ def plan_test(
     If the apps cannot start, the contents have only the data. Raises NoRoom if not even the data fits. Only nodes with
     free capacity for the whole stack are used, because the scheduler knows reservations and not actual usage.
     """
-    tenant, disk_bytes = state.find_node_tenant(clone.source), int(needs.disk_bytes * _HEADROOM)
+    tenant, disk_bytes = state.find_required_tenant_label(clone.source), int(needs.disk_bytes * _HEADROOM)
     nodes = {
         node.id: load
         for node in state.nodes.values()
@@ -61,14 +61,14 @@ def plan_test(
         if Disk(load.disk_total_bytes, load.disk_available_bytes - disk_bytes).room >= 1
     }
     if not nodes:
-        raise NoRoom(f"no node has {size_text(disk_bytes)} of disk space to spare")
+        raise NoRoom(f"no node has {format_size(disk_bytes)} of disk space to spare")
     contents = isolate_contents(saved, clone.namespace)[0]
     roomiest = max(sorted(nodes), key=lambda node_id: nodes[node_id].disk_available_bytes)
     volumes = {
         name: replace(each, node_id=roomiest) if each.is_bound else each for name, each in contents.volumes.items()
     }
     contents, apps = replace(contents, volumes=volumes), list(map(_scale_down, contents.apps.values()))
-    memory_bytes = 2 * MEMORY_RESERVE_BYTES + sum(_estimate_bytes(spec, needs) for spec in apps)
+    memory_bytes = 2 * MEMORY_RESERVE_BYTES + sum(_estimate_memory_bytes(spec, needs) for spec in apps)
     # Not even the label `hivemind.unguarded` lets a test run without isolation.
     isolating = sorted(filter(state.filters_packets, nodes))
     fitting = [node_id for node_id in isolating if nodes[node_id].memory_available_bytes >= memory_bytes]
@@ -78,9 +78,9 @@ def plan_test(
     elif not isolating:
         obstacle = "no node has the overlay network that isolates a test"
     elif not fitting:
-        obstacle = f"no node has {size_text(memory_bytes)} of memory available"
+        obstacle = f"no node has {format_size(memory_bytes)} of memory available"
     else:
-        obstacle = _explain_dependence(saved) or _explain_unschedulable(state, clone, apps)
+        obstacle = _explain_host_dependency(saved) or _explain_unschedulable(state, clone, apps)
     if obstacle:
         return replace(contents, apps={}, jobs={}, services={}), obstacle
     return replace(contents, apps={spec.name: spec for spec in apps}), ""
@@ -88,11 +88,11 @@ def plan_test(
 
 def _scale_down(spec: AppSpec) -> AppSpec:
     """Scale an app down to one replica, unless its replicas have their own data or form a cluster."""
-    needs_all = spec.has_own_volumes or spec.stable_names
+    needs_all = spec.has_per_replica_volumes or spec.stable_names
     return replace(spec, autoscale=None, replicas=spec.replicas if needs_all else min(spec.replicas, 1))
 
 
-def _estimate_bytes(spec: AppSpec, needs: ResourceNeeds) -> int:
+def _estimate_memory_bytes(spec: AppSpec, needs: ResourceNeeds) -> int:
     declared = spec.all_resources
     used = needs.memory_bytes.get(
         spec.name, declared.memory_limit_bytes or declared.memory_bytes or MEMORY_RESERVE_BYTES
@@ -105,9 +105,9 @@ def _restrict_to_nodes(spec: AppSpec, node_ids: list[str]) -> AppSpec:
     return replace(spec, node_affinity=", ".join(filter(None, terms)))
 
 
-def _explain_dependence(saved: StackContents) -> str:
+def _explain_host_dependency(saved: StackContents) -> str:
     for name, spec in saved.apps.items():
-        if fields := list_node_access(spec):
+        if fields := list_host_access_fields(spec):
             return f"{name} needs access to its node ({', '.join(fields)})"
         for volume in filter(None, (saved.volumes.get(mount.name) for mount in spec.all_volumes)):
             if is_shared(volume):
@@ -131,7 +131,7 @@ def _explain_unschedulable(state: State, clone: Clone, apps: list[AppSpec]) -> s
             node_affinity=spec.node_affinity,
             tolerations=spec.tolerations,
         )
-        if not all(each.node_id for each in place_replicas(draft, demand)):
+        if not all(each.node_id for each in simulate_replica_placement(draft, demand)):
             tasks = draft.state.list_app_tasks(qualified(spec.namespace, spec.name))
             return f"{spec.name}: {next(task.placement_message for task in tasks if task.node_id is None)}"
     return ""

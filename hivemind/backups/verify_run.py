@@ -13,22 +13,22 @@ from api.dispatch.call import Services
 from api.http.errors import ApiError, NotFound, Timeout, Unavailable
 from api.restores.request_identity import make_system_call
 from api.restores.selection import has_same_owner
-from api.restores.submission import LoadedRecoveryPoint, begin_restore, make_restore, read_point
+from api.restores.submission import LoadedRecoveryPoint, begin_restore, load_recovery_point, make_restore
 from consensus.commands import CreateClone, RequestStackBackups
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.model.namespace import short
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.backups.restores import find_newest_restore, find_volume_key
 from consensus.queries.backups.stack_backups import get_stack_backup
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store.tables import list_keys
-from hivemind.backups.presets import find_dump, is_database
+from hivemind.backups.presets import find_dump_preset, is_database
 from hivemind.backups.read_back import (
     CheckState,
     IsInRegistry,
@@ -36,7 +36,7 @@ from hivemind.backups.read_back import (
     check_registry_images,
     select_objects,
 )
-from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, NoRoom, ResourceNeeds, plan_test
+from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, NoRoom, ResourceNeeds, plan_restore_test
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
@@ -82,7 +82,9 @@ class RestoreTestRun:
         `wanted` selects the recovery point, and `limit_bytes` is the download budget.
         """
         try:
-            found = await read_point(make_system_call(self._services, self._clone.source), self._clone.source, wanted)
+            found = await load_recovery_point(
+                make_system_call(self._services, self._clone.source), self._clone.source, wanted
+            )
         except ApiError as error:
             return _result_from_error(error, wanted)
         # Regardless of who requested it, a test runs on the nodes of the namespace's current owner, who also sees its
@@ -101,7 +103,8 @@ class RestoreTestRun:
         return replace(result, point=found.point.id)
 
     async def _test(self, found: LoadedRecoveryPoint, limit_bytes: int | None) -> RestoreTestResult:
-        # Open a fresh repository, so that no manifests are cached. `read_rest` bypasses the cache for the index files.
+        # Open a fresh repository, so that no manifests are cached. `read_images_and_wal` bypasses the cache for the
+        # index files.
         deps = self._deps
         repository = Repositories(lambda: self._fsm.state, deps.unseal, deps.urls, deps.backup_cache).open()
         reader, stack = RecoveryPointVerifier(repository, found.point), self._clone.source
@@ -111,20 +114,20 @@ class RestoreTestRun:
         if chosen.cursor:
             await reader.read_data(chosen.names)
             message = (
-                f"not started: the download budget allows {size_text(chosen.size_bytes)} of {size_text(total_bytes)},"
+                f"not started: the download budget allows {format_size(chosen.size_bytes)} of {format_size(total_bytes)},"
                 f" and the next tests read the rest; `hivemind backup verify {stack}` tests everything now"
             )
             result = RestoreTestResult("data_verified", message, cursor=chosen.cursor)
         else:
             try:
-                result = await self._evaluate_while_safe(await self._begin(found))
-                await reader.read_unrestored()
+                result = await self._await_result_or_abort(await self._begin(found))
+                await reader.read_host_paths_and_project()
             except NoRoom as error:
                 await reader.read_data(chosen.names)
                 result = RestoreTestResult("data_verified", f"read as a stream, and not started: {error}")
         if result.status in ("passed", "data_verified"):
-            await reader.read_rest(chosen.names)
-            await self._check_state(repository)
+            await reader.read_images_and_wal(chosen.names)
+            await self._verify_cluster_state_backup(repository)
             if self._is_in_registry and (
                 doubts := await check_registry_images(found.point, found.contents, self._is_in_registry)
             ):
@@ -133,13 +136,13 @@ class RestoreTestRun:
                 )
         return replace(result, total_bytes=total_bytes)
 
-    async def _check_state(self, repository: Repository) -> None:
+    async def _verify_cluster_state_backup(self, repository: Repository) -> None:
         with trio.move_on_after(_FIRST_UPLOAD_TIMEOUT_S):
             await self._fsm.watch.wait_until(self._has_tried_upload)
         try:
             await self._read_state(repository)
         except RepositoryDamaged as error:
-            await try_command(self._proposer, RequestStackBackups((), with_state=True))
+            await try_propose(self._proposer, RequestStackBackups((), with_state=True))
             raise RepositoryDamaged(f"the cluster state cannot be restored, and is uploaded again: {error}") from error
 
     def _has_tried_upload(self) -> bool:
@@ -148,10 +151,10 @@ class RestoreTestRun:
 
     async def _begin(self, found: LoadedRecoveryPoint) -> str:
         """Start the restore. Return why only the data is restored, or "" if the stack's services are started too."""
-        needs = ResourceNeeds(sum(each.size_bytes for each in found.volumes), await self._measure_production())
+        needs = ResourceNeeds(sum(each.size_bytes for each in found.volumes), await self._measure_production_memory())
         call = make_system_call(self._services, self._clone.namespace)
         contents, obstacle = await trio.to_thread.run_sync(
-            plan_test, call.state, self._clone, found.contents, needs, self._read_node_metrics()
+            plan_restore_test, call.state, self._clone, found.contents, needs, self._read_node_metrics()
         )
         row = make_restore(call, kind="test", source=found.source, contents=contents, volumes=found.volumes)
         await begin_restore(call, row, [CreateClone(self._clone)])
@@ -166,7 +169,7 @@ class RestoreTestRun:
         members = self._deps.cluster.members().items()
         return {node_id: member.vitals for node_id, member in members if member.vitals}
 
-    async def _measure_production(self) -> dict[str, int]:
+    async def _measure_production_memory(self) -> dict[str, int]:
         used = {}
         for name, task in {short(task.app): task for task in self._list_running(self._clone.source)}.items():
             try:
@@ -175,7 +178,7 @@ class RestoreTestRun:
                 continue  # Its declared resources are used instead.
         return used
 
-    async def _evaluate_while_safe(self, obstacle: str) -> RestoreTestResult:
+    async def _await_result_or_abort(self, obstacle: str) -> RestoreTestResult:
         result = RestoreTestResult("skipped", "the test did not finish within a day")
 
         async def watch() -> None:
@@ -188,7 +191,7 @@ class RestoreTestRun:
         with trio.move_on_after(_TEST_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch)
-                result = await self._evaluate_restore(await self._wait(), obstacle)
+                result = await self._evaluate_restore(await self._wait_for_restore(), obstacle)
                 nursery.cancel_scope.cancel()
         return result
 
@@ -203,7 +206,7 @@ class RestoreTestRun:
                 return f"node {task.node_id} is low on memory"
         return ""
 
-    async def _wait(self) -> Restore | None:
+    async def _wait_for_restore(self) -> Restore | None:
         """Wait for the restore to finish, or for its services to time out, and return its row.
 
         Returns None if the restore was deleted.
@@ -227,7 +230,7 @@ class RestoreTestRun:
         for volume in row.volumes:
             key = find_volume_key(self._fsm.state, row.stack, volume.name)
             # Loading a dump has already read all of its data.
-            dump = None if volume.source == "dump" else find_dump(self._fsm.state, key)
+            dump = None if volume.source == "dump" else find_dump_preset(self._fsm.state, key)
             if dump is None or dump.app is None or dump.preset is None:
                 continue
             try:
@@ -245,7 +248,9 @@ class RestoreTestRun:
         Other services do not count, because they may fail for lack of internet access. A failure without replicas does
         not count either: it means that no node was found.
         """
-        apps = (find_row(self._fsm.state, "apps", row.stack, each.name) for each in row.failures if each.replicas)
+        apps = (
+            find_row_by_name(self._fsm.state, "apps", row.stack, each.name) for each in row.failures if each.replicas
+        )
         return any(app is not None and is_database(app.spec) for app in apps)
 
 

@@ -61,7 +61,7 @@ class CredentialSources(Struct, frozen=True, kw_only=True):
             raise AcmeError(f"domains.{field}: {reason}") from None
 
 
-class Accounts:
+class AcmeAccounts:
     """Registers and loads ACME accounts. `record` stores an account in the replicated state."""
 
     def __init__(
@@ -93,7 +93,9 @@ class Accounts:
             async with self._registering:
                 account = self._fsm.state.acme_accounts.get(directory)
                 key = (
-                    None if account is None else self.opened(account.key, account.data_key, _account_binding(directory))
+                    None
+                    if account is None
+                    else self.opened(account.key, account.data_key, _make_account_associated_data(directory))
                 )
                 if account is None or key is None:
                     client = AcmeClient(http, directory, self._choose_new_key(directory))
@@ -150,7 +152,7 @@ class Accounts:
         log.info("acme_account_registered", server=client.host)
 
     async def _store(self, client: AcmeClient, settings: DomainSettings) -> None:
-        value = self._keys.seal(dump_key(client.key).encode(), _account_binding(client.directory))
+        value = self._keys.seal(dump_key(client.key).encode(), _make_account_associated_data(client.directory))
         row = AcmeAccount(
             directory=client.directory,
             url=client.account,
@@ -189,5 +191,5 @@ def _make_tls_context(authorities: str) -> ssl.SSLContext:
     return context
 
 
-def _account_binding(directory: str) -> bytes:
+def _make_account_associated_data(directory: str) -> bytes:
     return b"acme-account:" + directory.encode()

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from msgspec import Struct
 
-from hivemind.certificates.public_names import is_address
+from hivemind.certificates.public_names import is_ip_address
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 _ERROR = "urn:ietf:params:acme:error:"
@@ -106,7 +106,7 @@ class Account(Struct, frozen=True):
     status: str = "valid"
 
 
-class Window(Struct, frozen=True):
+class RenewalWindow(Struct, frozen=True):
     start: datetime
     end: datetime
 
@@ -114,7 +114,7 @@ class Window(Struct, frozen=True):
 class RenewalInfo(Struct, frozen=True, rename="camel"):
     """The server's suggested renewal window for a certificate (RFC 9773). It is moved earlier before a revocation."""
 
-    suggested_window: Window
+    suggested_window: RenewalWindow
 
 
 class Order(Struct, frozen=True):
@@ -205,15 +205,15 @@ class AcmeClient:
     async def register(self, email: str, external: ExternalAccount | None) -> str:
         """Create the account, or find the existing account with the same key. Return its URL."""
         directory = await self._find()
-        body: dict[str, Any] = {"termsOfServiceAgreed": True, "contact": _contact(email)}
+        body: dict[str, Any] = {"termsOfServiceAgreed": True, "contact": _make_contact_list(email)}
         if external is not None:
             body["externalAccountBinding"] = self._sign_external_binding(external, directory.new_account)
         answer = await self._post(directory.new_account, body, identify=True)
-        self.account = self._location(answer)
+        self.account = self._require_location_header(answer)
         return self.account
 
     async def change_email(self, email: str) -> None:
-        await self._post(self.account, {"contact": _contact(email)})
+        await self._post(self.account, {"contact": _make_contact_list(email)})
 
     async def has_lost_account(self) -> bool:
         """Return whether the server has forgotten or deactivated the account.
@@ -231,10 +231,10 @@ class AcmeClient:
     async def order(self, domain: str, replaced: str = "", profile: str = "") -> tuple[str, Order]:
         """Place a new order for `domain`. Return its URL and the order.
 
-        `replaced` identifies the certificate being renewed, as returned by `renewal_name`.
+        `replaced` identifies the certificate being renewed, as returned by `compute_renewal_id`.
         """
         directory = await self._find()
-        kind = "ip" if is_address(domain) else "dns"
+        kind = "ip" if is_ip_address(domain) else "dns"
         body: dict[str, Any] = {"identifiers": [{"type": kind, "value": domain}]}
         if profile:
             offered = sorted(directory.meta.profiles) if directory.meta else []
@@ -251,12 +251,14 @@ class AcmeClient:
                 if error.kind not in ("malformed", "alreadyReplaced", "unauthorized"):
                     raise
             else:
-                return self._location(answer), self._decode(answer, Order)
+                return self._require_location_header(answer), self._decode(answer, Order)
         answer = await self._post(directory.new_order, body)
-        return self._location(answer), self._decode(answer, Order)
+        return self._require_location_header(answer), self._decode(answer, Order)
 
-    async def renewal_window(self, certificate: str) -> Window | None:
-        """Return the suggested renewal window for a certificate ID from `renewal_name`, or None if there is none."""
+    async def fetch_renewal_window(self, certificate: str) -> RenewalWindow | None:
+        """Return the suggested renewal window for a certificate ID from `compute_renewal_id`, or None if there is
+        none.
+        """
         directory = await self._find()
         if not directory.renewal_info:
             return None
@@ -325,7 +327,9 @@ class AcmeClient:
         if self._places is None:
             answer = await self._send_with_retries("GET", self.directory, follow_redirects=True)
             if answer.is_error:
-                raise AcmeUnreachable(f"{self.host}: {_reason(answer)}", retry_after_s=parse_retry_after_s(answer))
+                raise AcmeUnreachable(
+                    f"{self.host}: {_describe_error_response(answer)}", retry_after_s=parse_retry_after_s(answer)
+                )
             self._places = self._decode(answer, Directory)
         return self._places
 
@@ -337,9 +341,9 @@ class AcmeClient:
         """
         payload = b"" if body is None else msgspec.json.encode(body)
         for _ in range(_NONCE_ATTEMPTS):
-            header: dict[str, Any] = {"alg": "ES256", "nonce": await self._nonce(), "url": url}
+            header: dict[str, Any] = {"alg": "ES256", "nonce": await self._take_nonce(), "url": url}
             header |= {"jwk": self.jwk} if identify else {"kid": self.account}
-            content = _make_jws(header, payload, self._signature)
+            content = _make_jws(header, payload, self._sign)
             answer = await self._send_with_retries(
                 "POST", url, content=content, headers={"Content-Type": "application/jose+json"}
             )
@@ -351,7 +355,7 @@ class AcmeClient:
                 raise error
         raise AcmeAway(f"{self.host}: the CA rejected {_NONCE_ATTEMPTS} nonces in a row")
 
-    async def _nonce(self) -> str:
+    async def _take_nonce(self) -> str:
         if not self._nonces:
             answer = await self._send_with_retries("HEAD", (await self._find()).new_nonce)
             self._keep_nonce(answer)
@@ -371,7 +375,7 @@ class AcmeClient:
         for pause_s in (*_RETRY_DELAYS_S, None):
             try:
                 answer = await self._http.request(method, url, **options)
-                reason = _reason(answer)
+                reason = _describe_error_response(answer)
             except REQUEST_ERRORS as error:
                 answer, reason = None, describe_error(error)
             if answer is not None and answer.status_code < 500:
@@ -383,12 +387,12 @@ class AcmeClient:
         raise AcmeUnreachable(f"{self.host}: {reason}", retry_after_s=asked_s)
 
     def _error(self, answer: httpx2.Response) -> AcmeError:
-        kind, pause_s = _problem(answer).kind, parse_retry_after_s(answer)
+        kind, pause_s = _parse_problem_document(answer).kind, parse_retry_after_s(answer)
         # An error without an ACME type may come from a proxy, so it is not final.
         is_final = answer.status_code == 404 or (bool(kind) and answer.status_code != 429)
-        return AcmeError(f"{self.host}: {_reason(answer)}", kind, pause_s, is_final=is_final)
+        return AcmeError(f"{self.host}: {_describe_error_response(answer)}", kind, pause_s, is_final=is_final)
 
-    def _location(self, answer: httpx2.Response) -> str:
+    def _require_location_header(self, answer: httpx2.Response) -> str:
         if "location" not in answer.headers:
             raise AcmeError(f"{self.host}: not an ACME server: its response has no Location")
         return str(answer.headers["location"])
@@ -408,7 +412,7 @@ class AcmeClient:
         x, y = (number.to_bytes(_NUMBER_BYTES, "big") for number in (numbers.x, numbers.y))
         return {"kty": "EC", "crv": "P-256", "x": _base64url(x), "y": _base64url(y)}
 
-    def _signature(self, data: bytes) -> bytes:
+    def _sign(self, data: bytes) -> bytes:
         numbers = decode_dss_signature(self.key.sign(data, ec.ECDSA(hashes.SHA256())))
         return b"".join(number.to_bytes(_NUMBER_BYTES, "big") for number in numbers)
 
@@ -420,7 +424,7 @@ class AcmeClient:
         )
 
 
-def renewal_name(certificate: x509.Certificate) -> str:
+def compute_renewal_id(certificate: x509.Certificate) -> str:
     """Return a certificate's ID for ACME renewal information (RFC 9773, section 4.1), or "" if it has none."""
     try:
         issuer = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
@@ -437,19 +441,19 @@ def _make_jws(header: Mapping[str, Any], payload: bytes, sign: Any) -> bytes:
     return msgspec.json.encode({"protected": protected, "payload": text, "signature": _base64url(signature)})
 
 
-def _problem(answer: httpx2.Response) -> Problem:
+def _parse_problem_document(answer: httpx2.Response) -> Problem:
     try:
         return msgspec.json.decode(answer.content, type=Problem)
     except msgspec.MsgspecError:
         return Problem()
 
 
-def _reason(answer: httpx2.Response) -> str:
+def _describe_error_response(answer: httpx2.Response) -> str:
     """Describe an error response, using the server's own message if there is one."""
-    return str(_problem(answer)) or f"it responded with {answer.status_code}"
+    return str(_parse_problem_document(answer)) or f"it responded with {answer.status_code}"
 
 
-def _contact(email: str) -> list[str]:
+def _make_contact_list(email: str) -> list[str]:
     return [f"mailto:{email}"] if email else []
 
 

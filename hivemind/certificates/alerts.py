@@ -26,7 +26,9 @@ def plan(state: State, choice: CertificateIndex, now_s: float) -> Iterator[Raise
     `now_s` is Unix time.
     """
     rows = (state.certificates[key] for key in list_used_keys(state, choice) if key in state.certificates)
-    problems = {(_KIND, row.name): problem for row in rows if (problem := _problem(row, now_s)) is not None}
+    problems = {
+        (_KIND, row.name): problem for row in rows if (problem := _find_certificate_problem(row, now_s)) is not None
+    }
     return reconcile_alerts(state, [_KIND], problems, now_s)
 
 
@@ -36,7 +38,7 @@ def next_s(rows: Iterable[Certificate], now_s: float) -> float:
     return min((at_s for at_s in times if at_s > now_s), default=float("inf"))
 
 
-def _problem(row: Certificate, now_s: float) -> Problem | None:
+def _find_certificate_problem(row: Certificate, now_s: float) -> Problem | None:
     issued, failure, resource = row.issued, row.failure, f"certificate/{row.name}"
     if issued is None:
         if failure is None or failure.attempts < _FAILURES_BEFORE_ALERT:

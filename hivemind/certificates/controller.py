@@ -26,14 +26,14 @@ from consensus.log.features import CERTIFICATE_DIRECTORIES
 from consensus.model.certificate import Certificate, CertificateOrder, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
 from consensus.model.namespace import short
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.outcomes import Refusal
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
-from hivemind.certificates.accounts import Accounts, CredentialSources
-from hivemind.certificates.acme import AcmeClient, AcmeError, AcmeUnreachable, renewal_name
+from hivemind.certificates.accounts import AcmeAccounts, CredentialSources
+from hivemind.certificates.acme import AcmeClient, AcmeError, AcmeUnreachable, compute_renewal_id
 from hivemind.certificates.backoff import OrderTiming, compute_earliest_renewal_s
 from hivemind.certificates.cluster_signed import issue_server_certificate
 from hivemind.certificates.dns_lookups import DnsLookups
@@ -41,12 +41,12 @@ from hivemind.certificates.dns_records import DnsHook, DnsRecords
 from hivemind.certificates.lego.records import LegoRecords
 from hivemind.certificates.orders import PlacedOrder, fetch_challenge_responses
 from hivemind.certificates.origins import is_from_another_server
-from hivemind.certificates.public_names import is_address
+from hivemind.certificates.public_names import is_ip_address
 from hivemind.certificates.ready_nodes import ChallengeWaiter
-from hivemind.certificates.renewal_schedule import choose_issuer, list_inputs, plan_certificates
+from hivemind.certificates.renewal_schedule import choose_issuer, list_plan_inputs, plan_certificates
 from hivemind.certificates.uploads import encrypt_certificate
 from hivemind.credentials.data_keys import DataKeys
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.peer.ca import dump_key
 from runtime.peers.errors import CertificateInvalid
@@ -71,7 +71,7 @@ class _Overtaken(Exception):
     """The cluster rejected a step of an order, for example because a user deleted or uploaded the certificate."""
 
 
-class _Unreachable(Struct, frozen=True):
+class _CachedServerOutage(Struct, frozen=True):
     """A cached failure, shared by all orders: the ACME server is unreachable with these settings."""
 
     settings: DomainSettings
@@ -104,7 +104,7 @@ class CertificateController:
         self._raft = raft
         self._keys = keys
         self._sources = sources
-        self._accounts = Accounts(fsm, keys, sources, self._record_step)
+        self._accounts = AcmeAccounts(fsm, keys, sources, self._record_step)
         self._rng = rng
         self._now_s = now_s
         self._pace = pace or OrderTiming()
@@ -112,17 +112,17 @@ class CertificateController:
         self._lego_turn = trio.Lock()
         self._woken = trio.Event()
         self._limited_until = -1.0
-        self._unreachable: _Unreachable | None = None
+        self._unreachable: _CachedServerOutage | None = None
 
     async def run(self) -> None:
         """Manage certificates whenever this node is the leader, until cancelled."""
-        await while_leading(self._raft, self._lead)
+        await run_while_leader(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
         working: set[str] = set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_inputs)
-            nursery.start_soon(self._renew_lost)
+            nursery.start_soon(self._renew_undecryptable)
             nursery.start_soon(self._poll_renewal_info)
             while True:
                 self._woken = trio.Event()
@@ -134,7 +134,7 @@ class CertificateController:
                 todo = await trio.to_thread.run_sync(plan_certificates, self._fsm.state, now_s)
                 planned_s = trio.current_time() - begun
                 for command in todo.commands:
-                    if not (await try_command(self._proposer, command)).is_answered:
+                    if not (await try_propose(self._proposer, command)).is_answered:
                         await trio.sleep(1.0)
                 for name in (name for name in todo.due if name not in busy):
                     # A domain and its wildcard share one challenge record, which some providers overwrite as a whole.
@@ -152,12 +152,12 @@ class CertificateController:
         """Wake the main loop whenever the inputs of the certificate plan change."""
         while True:
             self._woken.set()
-            await self._fsm.watch.wait_until(partial(self._has_other_inputs, list_inputs(self._fsm.state)))
+            await self._fsm.watch.wait_until(partial(self._have_inputs_changed, list_plan_inputs(self._fsm.state)))
 
-    def _has_other_inputs(self, seen: tuple[object, ...]) -> bool:
-        return any(map(operator.is_not, list_inputs(self._fsm.state), seen))
+    def _have_inputs_changed(self, seen: tuple[object, ...]) -> bool:
+        return any(map(operator.is_not, list_plan_inputs(self._fsm.state), seen))
 
-    async def _renew_lost(self) -> None:
+    async def _renew_undecryptable(self) -> None:
         """Request the renewal of certificates whose keys cannot be decrypted, for example after restoring a backup."""
         state = self._fsm.state
         used = {row.issued.data_key for row in state.certificates.values() if row.issued is not None}
@@ -166,27 +166,27 @@ class CertificateController:
             is_lost = row.issued is not None and row.issued.data_key in lost
             # Requesting it again would reset the backoff after a failure.
             if is_lost and row.source != "uploaded" and not row.renewal_asked:
-                await try_command(self._proposer, RenewCertificate(name))
+                await try_propose(self._proposer, RenewCertificate(name))
 
     async def _poll_renewal_info(self) -> None:
         """Periodically fetch the ACME server's renewal advice. It suggests an earlier time before a revocation."""
         while True:
             await trio.sleep(self._rng.uniform(0.5, 1.0) * self._pace.renewal_info_s)
             state = self._fsm.state
-            settings = section_of(state.settings, DomainSettings)
-            rows = [row for row in state.certificates.values() if self._awaits_advice(row, settings)]
+            settings = read_settings_section(state.settings, DomainSettings)
+            rows = [row for row in state.certificates.values() if self._needs_renewal_info(row, settings)]
             if not rows or settings.acme_directory == OWN_CA:
                 continue
             try:
                 async with self._accounts.client(settings) as client:
                     for row in rows:
-                        await self._renew_if_asked(client, row)
+                        await self._renew_if_server_advises(client, row)
             except (AcmeError, ConsensusError) as error:
                 log.info("renewal_times_not_read", reason=str(error))
             except Exception as error:
                 report_error("renewal times", error)
 
-    def _awaits_advice(self, row: Certificate, settings: DomainSettings) -> bool:
+    def _needs_renewal_info(self, row: Certificate, settings: DomainSettings) -> bool:
         """Return whether to fetch renewal advice for the certificate of `row` (RFC 9773, section 4.3).
 
         Once a renewal has started, advice to renew would only reset the backoff after a failure.
@@ -196,13 +196,13 @@ class CertificateController:
         is_in_time = compute_earliest_renewal_s(row) <= self._now_s() < row.issued.not_after_s
         return is_in_time and not is_from_another_server(self._fsm.state, row, settings.directory)
 
-    async def _renew_if_asked(self, client: AcmeClient, row: Certificate) -> None:
+    async def _renew_if_server_advises(self, client: AcmeClient, row: Certificate) -> None:
         """Request the certificate's renewal if the server's suggested time has come.
 
         Raises AcmeError or ConsensusError.
         """
-        name, certificate = row.name, _renewal_name(row)
-        window = await client.renewal_window(certificate) if certificate else None
+        name, certificate = row.name, _get_renewal_id(row)
+        window = await client.fetch_renewal_window(certificate) if certificate else None
         if window is None or self._fsm.state.certificates.get(name) != row:
             return
         start_s, end_s = window.start.timestamp(), window.end.timestamp()
@@ -214,10 +214,10 @@ class CertificateController:
 
     async def _work(self, name: str, working: set[str]) -> None:
         """Obtain one certificate, or record in the cluster state why that failed."""
-        settings = section_of(self._fsm.state.settings, DomainSettings)
+        settings = read_settings_section(self._fsm.state.settings, DomainSettings)
         try:
             try:
-                await self._obtain(name, settings)
+                await self._obtain_certificate(name, settings)
             except (AcmeError, pem.Unusable, CertificateInvalid) as error:
                 await self._record_failure(name, error, settings)
             except (_Overtaken, ConsensusError):
@@ -238,7 +238,7 @@ class CertificateController:
 
     async def _record_failure(self, name: str, error: Exception, settings: DomainSettings) -> None:
         """Record the failure of an attempt with `settings`, and when to try again."""
-        state, row, now_s = self._fsm.state, self._row(name), self._now_s()
+        state, row, now_s = self._fsm.state, self._require_managed_certificate(name), self._now_s()
         failures = 1 if row.failure is None else row.failure.attempts + 1
         # Keep the order if possible: the server may already have issued the certificate, and a new order would issue
         # another.
@@ -253,13 +253,13 @@ class CertificateController:
             pause_s = max(pause_s, error.retry_after_s)
             if error.kind == "rateLimited":
                 self._limited_until = trio.current_time() + self._pace.limited_s
-        if not settings.orders_like(section_of(state.settings, DomainSettings)):
+        if not settings.has_same_acme_settings(read_settings_section(state.settings, DomainSettings)):
             pause_s = 0.0
         log.warning("certificate_failed", certificate=name, reason=str(error), retry_in_s=round(pause_s))
         order = None if has_ended else row.order
         await self._record_step(ReportOrder(name=name, order=order, failure=str(error), retry_at_s=now_s + pause_s))
 
-    def _row(self, name: str) -> Certificate:
+    def _require_managed_certificate(self, name: str) -> Certificate:
         row = self._fsm.state.certificates.get(name)
         if row is None or row.source == "uploaded":
             raise _Overtaken(f"certificate {name!r} was deleted or uploaded meanwhile")
@@ -274,47 +274,49 @@ class CertificateController:
         if isinstance(outcome, Refusal):
             raise _Overtaken(outcome.message)
 
-    async def _obtain(self, name: str, settings: DomainSettings) -> None:
+    async def _obtain_certificate(self, name: str, settings: DomainSettings) -> None:
         if choose_issuer(short(name), settings) == "cluster":
-            await self._sign(name)
+            await self._issue_from_cluster_ca(name)
             return
         known = self._unreachable
         is_known = known is not None and known.settings == settings and trio.current_time() < known.until
-        row = self._row(name)
+        row = self._require_managed_certificate(name)
         if known is not None and is_known and not (row.renewal_asked and row.failure is None):
             raise AcmeUnreachable(known.reason, retry_after_s=known.until - trio.current_time())
         try:
             await self._obtain_from_acme(name, settings)
         except AcmeUnreachable as error:
             until = trio.current_time() + max(self._pace.retry_s / 2, error.retry_after_s)
-            self._unreachable = _Unreachable(settings, str(error), until)
+            self._unreachable = _CachedServerOutage(settings, str(error), until)
             raise
         self._unreachable = None
 
     async def _obtain_from_acme(self, name: str, settings: DomainSettings) -> None:
         async with self._accounts.client(settings) as client:
             try:
-                await self._order(name, client, settings)
+                await self._run_acme_order(name, client, settings)
                 return
             except AcmeError as error:
                 if not await self._accounts.replace_if_lost(client, settings, error):
                     raise
         await self._record_step(ReportOrder(name=name))
         async with self._accounts.client(settings) as client:
-            await self._order(name, client, settings)
+            await self._run_acme_order(name, client, settings)
 
     # -- the cluster's own CA
 
-    async def _sign(self, name: str) -> None:
+    async def _issue_from_cluster_ca(self, name: str) -> None:
         key = ec.generate_private_key(ec.SECP256R1())
         now = datetime.fromtimestamp(self._now_s(), UTC)
         ca = self._sources.ca()
         certificate = issue_server_certificate(ca, key.public_key(), [short(name)], now)
         chain = certificate.public_bytes(serialization.Encoding.PEM).decode()
         cluster = self._fsm.state.cluster
-        await self._issue(name, "cluster", chain + ("" if cluster is None else cluster.ca_chain_pem), key)
+        await self._store_issued_certificate(
+            name, "cluster", chain + ("" if cluster is None else cluster.ca_chain_pem), key
+        )
 
-    async def _issue(
+    async def _store_issued_certificate(
         self, name: str, source: Source, chain: str, key: ec.EllipticCurvePrivateKey, directory: str = ""
     ) -> None:
         read = partial(pem.read, chain, dump_key(key), self._now_s(), by_user=False)
@@ -330,18 +332,18 @@ class CertificateController:
 
     # -- the ACME server
 
-    async def _order(self, name: str, client: AcmeClient, settings: DomainSettings) -> None:
+    async def _run_acme_order(self, name: str, client: AcmeClient, settings: DomainSettings) -> None:
         domain = short(name)
-        dns, is_wildcard = self._choose_dns(domain, client, settings), domain.startswith("*.")
+        dns, is_wildcard = self._choose_dns_provider(domain, client, settings), domain.startswith("*.")
         if is_wildcard and dns is None:
             raise AcmeError(
                 "a wildcard certificate needs a DNS challenge: set `domains.dns_provider` or `domains.dns_hook`, or"
                 " upload a certificate"
             )
-        order = self._row(name).order
+        order = self._require_managed_certificate(name).order
         key = None
         if order is not None and order.directory == client.directory:
-            key = self._accounts.opened(order.key, order.data_key, _order_binding(order.url))
+            key = self._accounts.opened(order.key, order.data_key, _make_order_associated_data(order.url))
         if order is None or key is None:
             if trio.current_time() < self._limited_until:
                 await trio.sleep_until(self._limited_until)
@@ -351,11 +353,11 @@ class CertificateController:
         prepare_http = partial(self._wait_for_nodes, domain, order, settings)
         may_use_http = not is_wildcard and not isinstance(dns, DnsHook)
         chain = await PlacedOrder(client, order.url, key, dns, prepare_http if may_use_http else None).chain(domain)
-        await self._issue(name, "acme", chain, key, client.directory)
+        await self._store_issued_certificate(name, "acme", chain, key, client.directory)
 
-    def _choose_dns(self, domain: str, client: AcmeClient, settings: DomainSettings) -> DnsRecords | None:
+    def _choose_dns_provider(self, domain: str, client: AcmeClient, settings: DomainSettings) -> DnsRecords | None:
         """Return the provider that sets the DNS-01 records of `domain`, or None if there is none. Raises AcmeError."""
-        if is_address(domain):
+        if is_ip_address(domain):
             return None
         lookups = DnsLookups(settings.resolver_addresses)
         if settings.dns_provider:
@@ -374,11 +376,11 @@ class CertificateController:
         self, name: str, client: AcmeClient, profile: str
     ) -> tuple[CertificateOrder, ec.EllipticCurvePrivateKey]:
         """Place an order, and store its challenge responses in the cluster state so that all nodes can serve them."""
-        row = self._row(name)
-        replaced = "" if is_from_another_server(self._fsm.state, row, client.directory) else _renewal_name(row)
+        row = self._require_managed_certificate(name)
+        replaced = "" if is_from_another_server(self._fsm.state, row, client.directory) else _get_renewal_id(row)
         url, placed = await client.order(short(name), replaced, profile)
         key = ec.generate_private_key(ec.SECP256R1())
-        value = self._keys.seal(dump_key(key).encode(), _order_binding(url))
+        value = self._keys.seal(dump_key(key).encode(), _make_order_associated_data(url))
         order = CertificateOrder(
             url=url,
             directory=client.directory,
@@ -394,12 +396,12 @@ def _strip_wildcard(name: str) -> str:
     return short(name).removeprefix("*.")
 
 
-def _renewal_name(row: Certificate) -> str:
+def _get_renewal_id(row: Certificate) -> str:
     """Return the ACME renewal ID of the current certificate, or "" if there is none."""
     if row.issued is None or row.source != "acme":
         return ""
-    return renewal_name(x509.load_pem_x509_certificate(row.issued.chain.encode()))
+    return compute_renewal_id(x509.load_pem_x509_certificate(row.issued.chain.encode()))
 
 
-def _order_binding(url: str) -> bytes:
+def _make_order_associated_data(url: str) -> bytes:
     return b"acme-order:" + url.encode()

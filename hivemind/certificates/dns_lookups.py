@@ -59,8 +59,8 @@ class DnsLookups:
         """
         await _import_resolver()
         for _ in range(_MAX_CNAME_HOPS):
-            target = await self._find_alias(name)
-            if target is None or target == await self._find_alias(f"_{secrets.token_hex(8)}.{name.partition('.')[2]}"):
+            target = await self._find_cname(name)
+            if target is None or target == await self._find_cname(f"_{secrets.token_hex(8)}.{name.partition('.')[2]}"):
                 break
             name = target
         return name
@@ -87,7 +87,7 @@ class DnsLookups:
     async def _wait_at_server(self, server: str, name: str, value: str) -> None:
         """Wait for the record at any address of `server`, since this node may lack IPv4 or IPv6."""
         with trio.move_on_after(BLIND_WAIT_S) as silence:
-            addresses = [address for kind in ("A", "AAAA") for address in await self._find(server, kind)]
+            addresses = [address for kind in ("A", "AAAA") for address in await self._resolve_records(server, kind)]
             while True:
                 for address in addresses:
                     values = await _query_txt_values(address, name)
@@ -100,10 +100,10 @@ class DnsLookups:
                 await trio.sleep(_PAUSE_S)
         log.info("name_server_silent", record=name, server=server)
 
-    async def _find_alias(self, name: str) -> str | None:
-        return next(iter(await self._find(name, "CNAME")), None)
+    async def _find_cname(self, name: str) -> str | None:
+        return next(iter(await self._resolve_records(name, "CNAME")), None)
 
-    async def _find(self, name: str, kind: str) -> list[str]:
+    async def _resolve_records(self, name: str, kind: str) -> list[str]:
         """Return the records of type `kind` as text. The list is also empty if the lookup fails."""
         try:
             return [record.to_text() for record in await self._make_resolver().resolve(name, kind)]

@@ -18,7 +18,7 @@ import trio
 from hivemind.certificates.acme import AcmeAway
 from hivemind.certificates.dns_lookups import DnsLookups, challenge_record_name
 from hivemind.exports.delivery import TargetAway
-from hivemind.exports.http_target import authorization
+from hivemind.exports.http_target import make_authorization_header
 from runtime.outgoing_tls import make_client_context
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
@@ -75,7 +75,7 @@ class DnsHook:
     async def _call_hook(self, verb: str, body: dict[str, str]) -> None:
         url = f"{self._url}/{verb}"
         try:
-            headers = {} if self._login is None else {"Authorization": authorization(self._login)}
+            headers = {} if self._login is None else {"Authorization": make_authorization_header(self._login)}
             # In a thread, because it takes 20 ms.
             context = await trio.to_thread.run_sync(make_client_context)
             async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=context) as client:

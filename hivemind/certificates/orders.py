@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from hivemind.certificates.acme import AcmeAway, AcmeClient, AcmeError, Authorization, Challenge, Order, Problem
-from hivemind.certificates.cluster_signed import general_name
+from hivemind.certificates.cluster_signed import to_subject_alt_name
 from hivemind.certificates.dns_records import DnsRecords
 
 log = structlog.get_logger()
@@ -54,7 +54,7 @@ class PlacedOrder:
                 await self._authorize(url)
             order = await client.settled(self._url, Order, unsettled=("pending",), timeout_s=DECISION_TIMEOUT_S)
         if order.status == "ready":
-            await client.finalize(order, signing_request(self._key, domain))
+            await client.finalize(order, make_signing_request(self._key, domain))
         if order.status in ("ready", "processing"):
             unsettled = ("ready", "processing")
             order = await client.settled(self._url, Order, unsettled=unsettled, timeout_s=DECISION_TIMEOUT_S)
@@ -148,9 +148,9 @@ async def fetch_challenge_responses(client: AcmeClient, order: Order) -> dict[st
     return {token: client.key_authorization(token) for token in tokens}
 
 
-def signing_request(key: ec.EllipticCurvePrivateKey, domain: str) -> bytes:
+def make_signing_request(key: ec.EllipticCurvePrivateKey, domain: str) -> bytes:
     """Return a certificate signing request for `domain`, in DER."""
-    names = x509.SubjectAlternativeName([general_name(domain)])
+    names = x509.SubjectAlternativeName([to_subject_alt_name(domain)])
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     request = builder.add_extension(names, critical=False).sign(key, hashes.SHA256())
     return request.public_bytes(serialization.Encoding.DER)

@@ -90,12 +90,12 @@ def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ParsedC
 
 def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ParsedCertificate:
     certificates = parse_certificates(chain)
-    private_key = _private_key(key or chain, "key" if key else "certificate")
+    private_key = _parse_private_key(key or chain, "key" if key else "certificate")
     public_key = private_key.public_key()
     leaf = next((one for one in certificates if one.public_key() == public_key), None)
     if leaf is None:
-        raise Unusable("key", f"it does not match the certificate of {_subject(certificates[0])}")
-    domains = _domains(leaf)
+        raise Unusable("key", f"it does not match the certificate of {_get_display_name(certificates[0])}")
+    domains = _list_subject_alt_names(leaf)
     if not domains:
         name = get_common_name(leaf.subject)
         raise Unusable("certificate", f"expected a subject alternative name: browsers ignore the common name {name!r}")
@@ -113,7 +113,7 @@ def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ParsedCertifi
         not_before_s=leaf.not_valid_before_utc.timestamp(),
         not_after_s=leaf.not_valid_after_utc.timestamp(),
         issuer=get_common_name(leaf.issuer),
-        remark=_remark(ordered),
+        remark=_describe_trust_problem(ordered),
     )
 
 
@@ -128,7 +128,7 @@ def parse_certificates(text: str) -> list[x509.Certificate]:
         raise Unusable("certificate", f"a certificate in it is damaged: {error}") from error
 
 
-def _private_key(text: str, field: str) -> PrivateKey:
+def _parse_private_key(text: str, field: str) -> PrivateKey:
     block = next((block for block in _BLOCK.finditer(text) if block[1].endswith("PRIVATE KEY")), None)
     if block is None:
         raise Unusable("key", "expected PEM, which begins with -----BEGIN PRIVATE KEY-----")
@@ -145,7 +145,7 @@ def _private_key(text: str, field: str) -> PrivateKey:
     return key
 
 
-def _domains(leaf: x509.Certificate) -> tuple[str, ...]:
+def _list_subject_alt_names(leaf: x509.Certificate) -> tuple[str, ...]:
     try:
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -163,7 +163,7 @@ def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate
         if above is None and issuers:
             reason = (
                 f"certificate {get_common_name(chain[-1].issuer)!r} in it has not signed certificate"
-                f" {_subject(chain[-1])}"
+                f" {_get_display_name(chain[-1])}"
             )
             raise Unusable("certificate", f"{reason}: it is another one of the same name, or damaged")
         if above is None or above in chain or _is_root(above, certificates):
@@ -197,7 +197,7 @@ def _refuse_without_intermediate(chain: Sequence[x509.Certificate], certificates
     leaf, *above = chain
     if (
         above
-        or not _known_roots()
+        or not _load_trusted_root_names()
         or _is_trusted_root_name(leaf.issuer)
         or leaf.issuer in [one.subject for one in certificates]
     ):
@@ -212,7 +212,7 @@ def _refuse_without_intermediate(chain: Sequence[x509.Certificate], certificates
         raise Unusable("certificate", f"the intermediate certificate {issuer!r} is missing: add it, from {place}")
 
 
-def _remark(chain: Sequence[x509.Certificate]) -> str:
+def _describe_trust_problem(chain: Sequence[x509.Certificate]) -> str:
     issuer = chain[-1].issuer
     if issuer == chain[-1].subject:
         return "it is self-signed: clients trust it only if they have it"
@@ -222,7 +222,7 @@ def _remark(chain: Sequence[x509.Certificate]) -> str:
 
 
 @cache
-def _known_roots() -> frozenset[_Attributes]:
+def _load_trusted_root_names() -> frozenset[_Attributes]:
     """Return the subject names of the CAs that this machine trusts.
 
     They are read with `ssl`, because some of these certificates predate rules that `cryptography` enforces.
@@ -235,11 +235,11 @@ def _known_roots() -> frozenset[_Attributes]:
 
 
 def _is_trusted_root_name(name: x509.Name) -> bool:
-    return frozenset((_LONG_NAMES.get(part.oid, ""), part.value) for part in name) in _known_roots()
+    return frozenset((_LONG_NAMES.get(part.oid, ""), part.value) for part in name) in _load_trusted_root_names()
 
 
-def _subject(certificate: x509.Certificate) -> str:
-    domains = _domains(certificate)
+def _get_display_name(certificate: x509.Certificate) -> str:
+    domains = _list_subject_alt_names(certificate)
     return domains[0] if domains else get_common_name(certificate.subject)
 
 

@@ -27,20 +27,20 @@ _RESERVED = frozenset(
 _DOCUMENTATION = ("example.com", "example.net", "example.org")
 
 
-def is_public(domain: str) -> bool:
+def is_public_domain(domain: str) -> bool:
     """Return whether a public CA can issue a certificate for `domain`."""
     name = domain.removeprefix("*.")
     labels = name.split(".")
     if len(labels) == 1 or labels[-1] in _RESERVED or ".".join(labels[-2:]) in _DOCUMENTATION:
         return False
-    return not is_address(name)
+    return not is_ip_address(name)
 
 
 def is_public_address(name: str) -> bool:
-    return is_address(name) and ip_address(name).is_global
+    return is_ip_address(name) and ip_address(name).is_global
 
 
-def is_address(name: str) -> bool:
+def is_ip_address(name: str) -> bool:
     try:
         ip_address(name)
     except ValueError:

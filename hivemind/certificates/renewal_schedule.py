@@ -12,7 +12,7 @@ from consensus.log.features import CERTIFICATE_DIRECTORIES
 from consensus.model.certificate import Certificate, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
 from consensus.model.namespace import short
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.queries.network.certificates import CertificateIndex, map_desired_domains
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
@@ -20,7 +20,7 @@ from consensus.store.state import State
 from hivemind.certificates import alerts
 from hivemind.certificates.backoff import compute_earliest_renewal_s
 from hivemind.certificates.origins import is_from_another_server, is_staging
-from hivemind.certificates.public_names import is_public, is_public_address
+from hivemind.certificates.public_names import is_public_address, is_public_domain
 from runtime.supervision.error_boundary import leave_out_failing
 
 _SECTION = "domains."
@@ -49,7 +49,7 @@ class CertificatePlan(Struct, frozen=True, kw_only=True):
     next_s: float
 
 
-def list_inputs(state: State) -> tuple[object, ...]:
+def list_plan_inputs(state: State) -> tuple[object, ...]:
     """Return the parts of the state on which the certificate plan depends. Compare them by identity."""
     return state.certificates, state.list_terms(lookups.APPS_BY_TLS), state.settings, state.acme_accounts, state.cluster
 
@@ -69,17 +69,17 @@ def plan_certificates(state: State, now_s: float) -> CertificatePlan:
 
 
 def _plan(state: State, now_s: float) -> CertificatePlan:
-    settings, changed_s = section_of(state.settings, DomainSettings), _settings_changed_at_s(state)
+    settings, changed_s = read_settings_section(state.settings, DomainSettings), _settings_changed_at_s(state)
     choice = CertificateIndex(state.certificates)
     domains = map_desired_domains(state, choice)
     commands: list[_Command] = [*alerts.plan(state, choice, now_s)]
     times: dict[str, float] = {}
     for domain, namespace in sorted(domains.items()):
-        key = choice.find_obtained(domain)
+        key = choice.find_auto_certificate(domain)
         if key is None:
             commands.append(RequestCertificate(domain, namespace, choose_issuer(domain, settings)))
         else:
-            times[key] = _due_s(state, state.certificates[key], settings, changed_s, now_s)
+            times[key] = _compute_renewal_due_s(state, state.certificates[key], settings, changed_s, now_s)
     for key, row in sorted(state.certificates.items()):
         if row.source != "uploaded" and key not in times:
             # Keep an unused certificate until it expires, because its app may return, and CAs rate-limit new
@@ -104,10 +104,12 @@ def choose_issuer(domain: str, settings: DomainSettings) -> Source:
         return "cluster"
     if settings.acme_profile == _ADDRESS_PROFILE and is_public_address(domain):
         return "acme"
-    return "acme" if settings.acme_directory or is_public(domain) else "cluster"
+    return "acme" if settings.acme_directory or is_public_domain(domain) else "cluster"
 
 
-def _due_s(state: State, row: Certificate, settings: DomainSettings, changed_s: float, now_s: float) -> float:
+def _compute_renewal_due_s(
+    state: State, row: Certificate, settings: DomainSettings, changed_s: float, now_s: float
+) -> float:
     if state.is_rehearsal and choose_issuer(short(row.name), settings) != "cluster":
         return _NEVER
     failure = row.failure

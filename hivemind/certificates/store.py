@@ -25,7 +25,7 @@ from runtime.supervision.problems import end_problem, record_problem
 log = structlog.get_logger()
 
 
-def key_binding(chain: str) -> bytes:
+def make_key_associated_data(chain: str) -> bytes:
     """Return the associated data for encrypting the private key of `chain`.
 
     It binds the encrypted key to its certificate, so that the key cannot be decrypted for another one.
@@ -38,7 +38,7 @@ def key_binding(chain: str) -> bytes:
 def decrypt_certificate(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle:
     """Return a certificate with its decrypted key. Raises CertificateUnavailable if this node cannot decrypt it."""
     try:
-        key = keys.open(state, issued.key, issued.data_key, key_binding(issued.chain))
+        key = keys.open(state, issued.key, issued.data_key, make_key_associated_data(issued.chain))
     except CryptoError as error:
         raise CertificateUnavailable(
             "its private key was encrypted with a key that this cluster does not have: upload the certificate again"

@@ -11,7 +11,7 @@ from consensus.model.certificate import IssuedCertificate, PemBundle
 from consensus.model.secret import DataKey
 from consensus.store.state import State
 from hivemind.certificates import pem
-from hivemind.certificates.store import decrypt_certificate, key_binding
+from hivemind.certificates.store import decrypt_certificate, make_key_associated_data
 from hivemind.credentials.data_keys import DataKeys
 
 
@@ -39,7 +39,7 @@ class Uploads:
 
 
 def encrypt_certificate(keys: DataKeys, found: pem.ParsedCertificate) -> tuple[IssuedCertificate, DataKey]:
-    value = keys.seal(found.key.encode(), key_binding(found.chain))
+    value = keys.seal(found.key.encode(), make_key_associated_data(found.chain))
     issued = IssuedCertificate(
         chain=found.chain,
         domains=found.domains,

@@ -207,9 +207,9 @@ class CommandTable(LazyCommands):
         if ":" not in (full := self._places[name]) and full:
             return self._make_alias(name, full)
         if name in self._plain:
-            from hivemind.cli.templates.generated_groups import make_group
+            from hivemind.cli.templates.generated_groups import make_crud_group
 
-            return make_group(self._plain[name])
+            return make_crud_group(self._plain[name])
         return super().load(name)
 
     def _make_alias(self, name: str, full: str) -> click.Command:

@@ -69,20 +69,20 @@ def suggest_commands(message: str) -> str:
     if (busy := re.search(_BUSY, message)) is not None:
         wait = f"wait {busy[2]}" if "wait for it" in busy[0] else f"deployment promote {busy[1]}"
         message = message.replace(busy[0], f"{busy[0]}: `hivemind {wait}` or `hivemind app rollback {busy[2]}`")
-    message = re.sub(_MOUNTED, _suggest_stop, message)
-    message = re.sub(_ABSENT, _suggest_list, message)
+    message = re.sub(_MOUNTED, _suggest_stop_command, message)
+    message = re.sub(_ABSENT, _suggest_list_command, message)
     message = re.sub(_SERVICE_OF_APPS, r"\g<0>: `hivemind rm \1` deletes both", message)
     return re.sub(_CALL, command, message)
 
 
-def _suggest_stop(mounted: re.Match[str]) -> str:
+def _suggest_stop_command(mounted: re.Match[str]) -> str:
     problem, namespace, containers = mounted.groups()
     apps = dict.fromkeys(re.sub(r"\.\d+(\.[0-9a-f]{10})?$", "", each) for each in containers.split(", "))
     scope = f" -n {namespace}" if namespace else ""
     return f"{problem}: `hivemind stop {' '.join(apps)}{scope}` first"
 
 
-def _suggest_list(absent: re.Match[str]) -> str:
+def _suggest_list_command(absent: re.Match[str]) -> str:
     noun, namespace = absent[1].replace(" ", "-"), absent[2]
     return (
         f"{absent[0]}: create it with `-n {namespace}`, or give this command the namespace that"
@@ -116,7 +116,7 @@ def report(errors: Sequence[ApiError]) -> None:
         sys.exit(choose_exit_code(errors[0]))
 
 
-def _exit_on_error(error: OSError) -> NoReturn:
+def _exit_on_os_error(error: OSError) -> NoReturn:
     """Print an OS error, such as an unusable file or a full disk behind standard output, and exit."""
     name = "" if error.filename is None else f"{error.filename}: "
     click.echo(f"hivemind: {name}{error.strerror or error}", err=True)
@@ -155,7 +155,7 @@ class ErrorHandlingGroup(click.Group):
         except BrokenPipeError:
             raise  # Click handles this and exits.
         except OSError as error:
-            _exit_on_error(error)
+            _exit_on_os_error(error)
         except BaseExceptionGroup as group:
             first = first_error(group)
             if isinstance(first, BrokenPipeError) and group.split(BrokenPipeError)[1] is None:

@@ -10,11 +10,11 @@ from collections.abc import Sequence
 import click
 
 from hivemind.cli.command_table import CommandTable
-from hivemind.cli.synonyms import canonicalise
+from hivemind.cli.synonyms import resolve_synonyms
 from hivemind.manual.pages import Page, pages, redirects
 from hivemind.manual.search import search_index, search_text
-from hivemind.manual.terminal import page_text, topics_text
-from hivemind.terminal.table import compute_widths, lay_out_row
+from hivemind.manual.terminal import render_page_text, render_topic_list
+from hivemind.terminal.table import compute_column_widths, lay_out_row
 
 _MAX_WIDTH = 100
 """The maximum width of a manual page, because longer lines are hard to read."""
@@ -40,19 +40,19 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool, lis
     if lists_all:
         if topic or manual:
             raise click.UsageError("--all takes no topic; `hivemind COMMAND --help` lists its subcommands")
-        click.echo(_describe_all(context, root))
+        click.echo(_format_all_commands(context, root))
         return
     found = {page.topic: page for page in pages()}
     found |= {old: found[new.partition("#")[0]] for old, new in redirects().items() if "#" not in old}
     name = "-".join(topic).lower().removesuffix(".md")
     if name in found and (manual or name not in root.commands):
-        _print(found[name])
+        _print_manual_page(found[name])
     elif not topic:
         click.echo(root.get_help(context.find_root()))
-        click.echo(f"\n{topics_text()}\nhivemind help TOPIC shows a page; every node has them at /docs.")
-    elif manual or not _means_command(root, topic):
+        click.echo(f"\n{render_topic_list()}\nhivemind help TOPIC shows a page; every node has them at /docs.")
+    elif manual or not _topic_is_command(root, topic):
         raise click.UsageError(
-            f"No such command or topic: {' '.join(topic)!r}.{_make_hint(name, [*found, *root.commands])}"
+            f"No such command or topic: {' '.join(topic)!r}.{_make_did_you_mean_hint(name, [*found, *root.commands])}"
         )
     else:
         if name in found:
@@ -60,7 +60,7 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool, lis
         root.main([*topic, "--help"], prog_name="hivemind")
 
 
-def _describe_all(context: click.Context, root: click.Group) -> str:
+def _format_all_commands(context: click.Context, root: click.Group) -> str:
     assert isinstance(root.commands, CommandTable)
     formatter = context.make_formatter()
     width = max(map(len, root.commands))
@@ -74,12 +74,12 @@ def _list_topics(start: str) -> list[str]:
     return [page.topic for page in pages() if page.topic.startswith(start)]
 
 
-def _means_command(root: click.Group, topic: Sequence[str]) -> bool:
+def _topic_is_command(root: click.Group, topic: Sequence[str]) -> bool:
     """Return whether `topic` names a command rather than a term in the manual.
 
     A term may start with a command's name, as "service discovery" does.
     """
-    first, *rest = canonicalise(root, topic)
+    first, *rest = resolve_synonyms(root, topic)
     if first not in root.commands:
         return False
     command = root.commands[first]
@@ -88,16 +88,18 @@ def _means_command(root: click.Group, topic: Sequence[str]) -> bool:
     return not search_index(" ".join(topic))
 
 
-def _make_hint(name: str, names: Sequence[str]) -> str:
+def _make_did_you_mean_hint(name: str, names: Sequence[str]) -> str:
     """Return a "Did you mean" hint: pages about the term, similar names, or pages that mention it."""
     similar = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
     near = list(dict.fromkeys([*search_index(name)[:2], *similar])) or search_text(name)
     return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
 
 
-def _print(page: Page) -> None:
+def _print_manual_page(page: Page) -> None:
     size = shutil.get_terminal_size()
-    text = page_text(page, min(size.columns, _MAX_WIDTH), _format_columns, lambda title: click.style(title, bold=True))
+    text = render_page_text(
+        page, min(size.columns, _MAX_WIDTH), _format_columns, lambda title: click.style(title, bold=True)
+    )
     if sys.stdout.isatty() and text.count("\n") >= size.lines:
         click.echo_via_pager(text)
     else:
@@ -106,7 +108,7 @@ def _print(page: Page) -> None:
 
 def _format_columns(rows: Sequence[Sequence[str]], width: int) -> list[str]:
     """Format rows as a table. If any cell wraps, the rows are separated by blank lines."""
-    widths = compute_widths(rows, width - _GAP * (len(rows[0]) - 1))
+    widths = compute_column_widths(rows, width - _GAP * (len(rows[0]) - 1))
     folded = [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in rows]
     rule = (" " * _GAP).join("-" * each for each in widths)
     apart = "\n\n" if any(len(lines) > 1 for lines in folded[1:]) else "\n"

@@ -5,14 +5,14 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.command_table import CommandTable, add_recommendations
-from hivemind.cli.connection.name_completion import complete_names
-from hivemind.cli.connection.session import add_outer_options
+from hivemind.cli.connection.name_completion import add_name_completion
+from hivemind.cli.connection.session import add_root_options
 from hivemind.cli.synonyms import RootGroup
-from hivemind.terminal.terminal_text import protect_terminal
+from hivemind.terminal.terminal_text import install_escape_filter
 
 
 def _prepare(name: str, command: click.Command) -> None:
-    complete_names(cli, name, command)
+    add_name_completion(cli, name, command)
     add_recommendations(name, command)
 
 
@@ -38,7 +38,7 @@ def _print_version(context: click.Context, parameter: click.Parameter, value: bo
     callback=_print_version,
     help="Show the version and exit.",
 )
-@add_outer_options
+@add_root_options
 def cli() -> None:
     """Run containers on a cluster of machines.
 
@@ -51,6 +51,6 @@ def cli() -> None:
 
 
 def main() -> None:
-    protect_terminal()
+    install_escape_filter()
     # On Windows, click would expand * and $NAME even inside quotes, which would break schedules and container commands.
     cli(prog_name="hivemind", windows_expand_args=False)

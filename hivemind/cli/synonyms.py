@@ -85,18 +85,18 @@ class RootGroup(ErrorHandlingGroup):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        args = _drop_tool(args)
+        args = _strip_tool_prefix(args)
         if ctx.resilient_parsing:
-            from hivemind.cli.compat.completed_words import find_continuations
+            from hivemind.cli.compat.completed_words import find_verb_completions
 
-            if (group := find_continuations(args)) is not None:
+            if (group := find_verb_completions(args)) is not None:
                 return args[0], group, []
         ctx.meta[TYPED_ARGS_KEY] = tuple(args)
         if args[0] in _KUBECTL_VERBS and not ctx.resilient_parsing:
             # Imported lazily, like the imports below, because every command imports this module.
-            from hivemind.cli.compat.kubectl import split_by_kind
+            from hivemind.cli.compat.kubectl import split_command_by_kind
 
-            commands = split_by_kind(args, lambda kind: _find_kubectl_resource_type(self, kind) is not None)
+            commands = split_command_by_kind(args, lambda kind: _find_kubectl_resource_type(self, kind) is not None)
             if len(commands) > 1:
                 return args[0], _CommandSequence(commands), []
             (args,) = commands
@@ -121,7 +121,7 @@ class RootGroup(ErrorHandlingGroup):
                 ctx.meta[_IGNORE_NOT_FOUND] = True
             args = [word for word in args if not _IGNORED_DELETE_FLAGS.fullmatch(word)]
         on_terminal = sys.stdin.isatty() and sys.stdout.isatty()
-        known = translate_compose(args, on_terminal=on_terminal) or _translate_known(args)
+        known = translate_compose(args, on_terminal=on_terminal) or _translate_foreign_command(args)
         if known is not None and known.answer and not ctx.resilient_parsing:
             raise click.UsageError(known.answer, ctx)
         if known is not None and known.words:
@@ -132,7 +132,7 @@ class RootGroup(ErrorHandlingGroup):
                 warn(text)
         if ctx.resilient_parsing and args[0] == "get" and len(args) > 1:
             args = ["describe", *args[1:]]  # unlike `get`, this completes names
-        return canonicalise(self, args)
+        return resolve_synonyms(self, args)
 
     def _explain_missing_kind(self, args: Sequence[str]) -> str:
         """Return the error for a kubectl command whose resource kind is missing or does not exist in Hivemind."""
@@ -147,7 +147,7 @@ class RootGroup(ErrorHandlingGroup):
         Without a command, print the help as `--help` does, so that it can be piped into a pager.
         """
         # Drop a leading tool name such as `kubectl`, so that the flags after it apply to the root command.
-        return super().parse_args(ctx, _drop_tool(args) if args or ctx.resilient_parsing else ["--help"])
+        return super().parse_args(ctx, _strip_tool_prefix(args) if args or ctx.resilient_parsing else ["--help"])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -183,7 +183,7 @@ class RootGroup(ErrorHandlingGroup):
         )
 
 
-def _drop_tool(words: list[str]) -> list[str]:
+def _strip_tool_prefix(words: list[str]) -> list[str]:
     while len(words) > 1 and words[0] in _TOOLS:
         words = [*_TOOLS[words[0]], *words[1:]]
     return words
@@ -224,7 +224,7 @@ class _CommandSequence(click.Command):
         report(errors)
 
 
-def _translate_known(words: Sequence[str]) -> Translation | None:
+def _translate_foreign_command(words: Sequence[str]) -> Translation | None:
     """Translate another tool's command, or return None if it is not known.
 
     Global flags, such as ``-n shop``, may appear at any position.
@@ -255,7 +255,7 @@ def _translate_flags(words: Sequence[str]) -> Translation | None:
     return None
 
 
-def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
+def resolve_synonyms(root: click.Group, words: Sequence[str]) -> list[str]:
     """Replace synonyms in `words`, the arguments of `root`, with the canonical resource types and verbs.
 
     ``nodes`` and ``get nodes`` become ``node ls``, and ``app rm web`` becomes ``app delete web``.
@@ -276,7 +276,7 @@ def canonicalise(root: click.Group, words: Sequence[str]) -> list[str]:
     for place, word in enumerate(words):
         if not isinstance(group, click.Group):
             break
-        words[place] = word if word in group.commands else _find_verb(group, word)
+        words[place] = word if word in group.commands else _resolve_verb_synonym(group, word)
         group = group.commands.get(words[place])
     return words
 
@@ -295,7 +295,7 @@ def _find_resource_type(root: click.Group, word: str) -> str | None:
     return None
 
 
-def _find_verb(group: click.Group, word: str) -> str:
+def _resolve_verb_synonym(group: click.Group, word: str) -> str:
     for verbs in _VERBS:
         if word in verbs:
             return next((verb for verb in verbs if verb in group.commands), word)

@@ -30,7 +30,7 @@ from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import dry_run, images
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
-from hivemind.cloud.requests import Authorise, Fault, ProviderHttpClient
+from hivemind.cloud.requests import Authorise, ProviderFault, ProviderHttpClient
 
 _VERSION = "2016-11-15"
 _DEBIAN_OWNER_ID = "136693071363"
@@ -61,7 +61,7 @@ class AwsKey(Struct, frozen=True):
     token: str = ""
 
 
-def read_key(text: str) -> AwsKey:
+def parse_aws_key(text: str) -> AwsKey:
     """Parse an AWS key from a secret: ``KEY_ID:SECRET``, or a profile as in ~/.aws/credentials.
 
     Raises ValueError.
@@ -81,13 +81,13 @@ def make_signer(region: str, key: Callable[[], Awaitable[AwsKey]], service: str 
 
     async def sign(request: httpx2.Request) -> None:
         # Run in a thread, because the first call imports botocore.
-        headers = await trio.to_thread.run_sync(_signature, service, region, await key(), request)
+        headers = await trio.to_thread.run_sync(_compute_sigv4_headers, service, region, await key(), request)
         request.headers.update(headers)
 
     return sign
 
 
-def _signature(service: str, region: str, key: AwsKey, request: httpx2.Request) -> dict[str, str]:
+def _compute_sigv4_headers(service: str, region: str, key: AwsKey, request: httpx2.Request) -> dict[str, str]:
     from botocore.auth import SigV4Auth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
@@ -102,16 +102,16 @@ def _signature(service: str, region: str, key: AwsKey, request: httpx2.Request) 
     return dict(signed.headers.items())
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     try:
         error = _parse_xml(answer.content).find(".//Error")
     except ElementTree.ParseError:
         error = None
     if error is None:
-        return Fault(answer.text)
-    code = _text(error, "Code")
-    return Fault(
-        f"{code}: {_text(error, 'Message')}",
+        return ProviderFault(answer.text)
+    code = _get_child_text(error, "Code")
+    return ProviderFault(
+        f"{code}: {_get_child_text(error, 'Message')}",
         throttled=_THROTTLED.fullmatch(code) is not None,
         missing=_MISSING.fullmatch(code) is not None,
         refused=_OUT_OF_CAPACITY.fullmatch(code) is not None,
@@ -139,14 +139,14 @@ class Ec2:
         filters = {"instance-state-name": [*_STATES]}
         if operation:
             filters[f"tag:{OPERATION_TAG}"] = [operation]
-        pages = await self._fetch_pages("DescribeInstances", {"MaxResults": "1000", **_filters(filters)})
+        pages = await self._fetch_pages("DescribeInstances", {"MaxResults": "1000", **_encode_filters(filters)})
         return [self._parse_instance(item) for page in pages for item in page.iterfind(".//instancesSet/item")]
 
     async def create(self, order: InstanceRequest) -> Instance:
         answer = await self._ask(
             "RunInstances", await self._make_run_parameters(order, await self._find_image(order)), repeat=False
         )
-        return self._parse_instance(_first(answer, ".//instancesSet/item"))
+        return self._parse_instance(_require_element(answer, ".//instancesSet/item"))
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Check that a machine could be created, without creating it.
@@ -154,9 +154,11 @@ class Ec2:
         AWS's own dry run checks only permissions, so this also looks up the resources that `order` names.
         """
         image = await self._find_image(order)
-        of_image = _ARCHITECTURES.get(_text(image, "architecture"), "")
-        dry_run.check_architecture(order, of_image=of_image, of_type=(await self._find_type(order)).architecture)
-        dry_run.check_disk(order, image_gb=_list_disks(image).get(_text(image, "rootDeviceName"), 0))
+        of_image = _ARCHITECTURES.get(_get_child_text(image, "architecture"), "")
+        dry_run.check_architecture(
+            order, of_image=of_image, of_type=(await self._find_instance_type(order)).architecture
+        )
+        dry_run.check_disk(order, image_gb=_list_image_disks(image).get(_get_child_text(image, "rootDeviceName"), 0))
         for key in order.ssh_keys:
             with dry_run.report_missing_field("AWS", "ssh_keys", key):
                 await self._ask("DescribeKeyPairs", {"KeyName.1": key})
@@ -186,7 +188,11 @@ class Ec2:
     async def ssh_keys(self) -> list[SshKey]:
         answer = await self._ask("DescribeKeyPairs", {})
         return [
-            SshKey(id=_text(key, "keyName"), name=_text(key, "keyName"), fingerprint=_text(key, "keyFingerprint"))
+            SshKey(
+                id=_get_child_text(key, "keyName"),
+                name=_get_child_text(key, "keyName"),
+                fingerprint=_get_child_text(key, "keyFingerprint"),
+            )
             for key in answer.iterfind(".//keySet/item")
         ]
 
@@ -194,10 +200,10 @@ class Ec2:
         pages = await self._fetch_pages("DescribeSubnets", {})
         return [
             CloudNetwork(
-                id=_text(subnet, "subnetId"),
-                name=_tags(subnet).get("Name", ""),
-                range=_text(subnet, "cidrBlock"),
-                zone=_text(subnet, "availabilityZone"),
+                id=_get_child_text(subnet, "subnetId"),
+                name=_parse_tags(subnet).get("Name", ""),
+                range=_get_child_text(subnet, "cidrBlock"),
+                zone=_get_child_text(subnet, "availabilityZone"),
             )
             for page in pages
             for subnet in page.iterfind(".//subnetSet/item")
@@ -206,19 +212,25 @@ class Ec2:
     async def find_address(self, address: str) -> ProviderAddress:
         if ":" in address:
             raise CloudMissing(f"expected an IPv4 address, since AWS has no Elastic IPs for IPv6, got {address}")
-        item = (await self._ask("DescribeAddresses", _filters({"public-ip": [address]}))).find(".//addressesSet/item")
+        item = (await self._ask("DescribeAddresses", _encode_filters({"public-ip": [address]}))).find(
+            ".//addressesSet/item"
+        )
         if item is None:
             raise CloudMissing(f"the account at AWS has no Elastic IP {address} in {self._region}; allocate one first")
-        host_id = _text(item, "instanceId") or _text(item, "networkInterfaceId")
-        return ProviderAddress(id=_text(item, "allocationId"), address=address, host_id=host_id, is_exclusive=True)
+        host_id = _get_child_text(item, "instanceId") or _get_child_text(item, "networkInterfaceId")
+        return ProviderAddress(
+            id=_get_child_text(item, "allocationId"), address=address, host_id=host_id, is_exclusive=True
+        )
 
     async def list_hosts(self, address: ProviderAddress) -> list[Host]:
         answer = await self._ask("DescribeAddresses", {})
         elastic = {
-            (_text(item, "networkInterfaceId"), _text(item, "privateIpAddress")): _text(item, "publicIp")
+            (_get_child_text(item, "networkInterfaceId"), _get_child_text(item, "privateIpAddress")): _get_child_text(
+                item, "publicIp"
+            )
             for item in answer.iterfind(".//addressesSet/item")
         }
-        asked = {"MaxResults": "1000", **_filters({"instance-state-name": [*_STATES]})}
+        asked = {"MaxResults": "1000", **_encode_filters({"instance-state-name": [*_STATES]})}
         pages = await self._fetch_pages("DescribeInstances", asked)
         return [_make_host(item, address, elastic) for page in pages for item in page.iterfind(".//instancesSet/item")]
 
@@ -232,7 +244,7 @@ class Ec2:
         if len(order.ssh_keys) > 1:
             raise CloudRefusal("ssh_keys: AWS takes one key for a machine")
         asked = {
-            "ImageId": _text(image, "imageId"),
+            "ImageId": _get_child_text(image, "imageId"),
             "InstanceType": order.instance_type,
             "MinCount": "1",
             "MaxCount": "1",
@@ -246,9 +258,9 @@ class Ec2:
             "MetadataOptions.HttpPutResponseHopLimit": "1",
             "MetadataOptions.HttpEndpoint": "enabled",
         }
-        disks = _list_disks(image)
+        disks = _list_image_disks(image)
         if order.disk_size_gb:
-            disks[_text(image, "rootDeviceName")] = order.disk_size_gb
+            disks[_get_child_text(image, "rootDeviceName")] = order.disk_size_gb
         # Always delete disks on termination. An image may be set to keep them, and AWS would keep charging for them.
         for i, (device, size_gb) in enumerate(disks.items(), 1):
             asked[f"BlockDeviceMapping.{i}.DeviceName"] = device
@@ -272,38 +284,41 @@ class Ec2:
                 asked[f"TagSpecification.{i}.Tag.{j}.Value"] = value
         return {name: value for name, value in asked.items() if value}
 
-    async def _find_type(self, order: InstanceRequest) -> InstanceType:
+    async def _find_instance_type(self, order: InstanceRequest) -> InstanceType:
         answer = await self._ask("DescribeInstanceTypes", {"InstanceType.1": order.instance_type})
         unknown = f"instance_type: AWS has no {order.instance_type!r} in {self._region}"
-        return _parse_instance_type(_first(answer, ".//instanceTypeSet/item", unknown))
+        return _parse_instance_type(_require_element(answer, ".//instanceTypeSet/item", unknown))
 
     async def _find_image(self, order: InstanceRequest) -> Element:
         """Return the requested image, or else the newest Debian image for the instance type's architecture."""
         if order.image:
             answer = await self._ask("DescribeImages", {"ImageId.1": order.image})
-            return _first(answer, ".//imagesSet/item", f"image: AWS has no {order.image!r} in {self._region}")
-        architecture = (await self._find_type(order)).architecture
+            return _require_element(answer, ".//imagesSet/item", f"image: AWS has no {order.image!r} in {self._region}")
+        architecture = (await self._find_instance_type(order)).architecture
         filters = {"name": [f"debian-*-{architecture}-*"], "state": ["available"]}
-        pages = await self._fetch_pages("DescribeImages", {"Owner.1": _DEBIAN_OWNER_ID, **_filters(filters)})
-        offered = {_text(image, "name"): image for page in pages for image in page.iterfind(".//imagesSet/item")}
+        pages = await self._fetch_pages("DescribeImages", {"Owner.1": _DEBIAN_OWNER_ID, **_encode_filters(filters)})
+        offered = {
+            _get_child_text(image, "name"): image for page in pages for image in page.iterfind(".//imagesSet/item")
+        }
         # The groups are the Debian release, the build date and the build number.
         pattern = rf"debian-(\d+)-{architecture}-(\d+)-(\d+)"
         return offered[images.choose_newest(offered, pattern, provider="AWS", instance_type=order.instance_type)]
 
     async def _find_subnet(self, subnet_id: str) -> Element:
         answer = await self._ask("DescribeSubnets", {"SubnetId.1": subnet_id})
-        return _first(answer, ".//subnetSet/item", f"network: AWS has no {subnet_id!r} in {self._region}")
+        return _require_element(answer, ".//subnetSet/item", f"network: AWS has no {subnet_id!r} in {self._region}")
 
     async def _needs_public_address(self, subnet_id: str) -> bool:
         """Return whether the subnet's default route is an internet gateway, which works only with a public address."""
         subnet = await self._find_subnet(subnet_id)
         own = {"association.subnet-id": [subnet_id]}
-        main = {"vpc-id": [_text(subnet, "vpcId")], "association.main": ["true"]}
+        main = {"vpc-id": [_get_child_text(subnet, "vpcId")], "association.main": ["true"]}
         for filters in (own, main):
-            table = (await self._ask("DescribeRouteTables", _filters(filters))).find(".//routeTableSet/item")
+            table = (await self._ask("DescribeRouteTables", _encode_filters(filters))).find(".//routeTableSet/item")
             if table is not None:
                 return any(
-                    _text(route, "destinationCidrBlock") == "0.0.0.0/0" and _text(route, "gatewayId").startswith("igw-")
+                    _get_child_text(route, "destinationCidrBlock") == "0.0.0.0/0"
+                    and _get_child_text(route, "gatewayId").startswith("igw-")
                     for route in table.iterfind("routeSet/item")
                 )
         return False
@@ -313,15 +328,17 @@ class Ec2:
         zone, field = order.zone, "zone"
         if order.network:
             with dry_run.report_missing_field("AWS", "network", order.network):
-                zone, field = _text(await self._find_subnet(order.network), "availabilityZone"), "network"
+                zone, field = _get_child_text(await self._find_subnet(order.network), "availabilityZone"), "network"
             if order.zone not in ("", zone):
                 raise CloudRefusal(f"zone: expected {zone!r}, where {order.network} is, got {order.zone!r}")
         if not zone:
             return
-        asked = {"LocationType": "availability-zone", **_filters({"instance-type": [order.instance_type]})}
+        asked = {"LocationType": "availability-zone", **_encode_filters({"instance-type": [order.instance_type]})}
         pages = await self._fetch_pages("DescribeInstanceTypeOfferings", asked)
         zones = sorted(
-            _text(item, "location") for page in pages for item in page.iterfind(".//instanceTypeOfferingSet/item")
+            _get_child_text(item, "location")
+            for page in pages
+            for item in page.iterfind(".//instanceTypeOfferingSet/item")
         )
         if zone not in zones:
             raise CloudRefusal(
@@ -333,7 +350,7 @@ class Ec2:
         token = ""
         while True:
             pages.append(await self._ask(action, {**asked, **({"NextToken": token} if token else {})}))
-            token = _text(pages[-1], "nextToken")
+            token = _get_child_text(pages[-1], "nextToken")
             if not token:
                 return pages
 
@@ -344,17 +361,17 @@ class Ec2:
         return _parse_xml(answer.content)
 
     def _parse_instance(self, item: Element) -> Instance:
-        tags = _tags(item)
+        tags = _parse_tags(item)
         return Instance(
-            id=_text(item, "instanceId"),
+            id=_get_child_text(item, "instanceId"),
             name=tags.pop("Name", ""),
             region=self._region,
-            zone=_text(item, "placement/availabilityZone"),
-            instance_type=_text(item, "instanceType"),
-            public_ip=_text(item, "ipAddress"),
-            private_ip=_text(item, "privateIpAddress"),
-            state=_STATES.get(_text(item, "instanceState/name"), "unknown"),
-            created_at=_text(item, "launchTime"),
+            zone=_get_child_text(item, "placement/availabilityZone"),
+            instance_type=_get_child_text(item, "instanceType"),
+            public_ip=_get_child_text(item, "ipAddress"),
+            private_ip=_get_child_text(item, "privateIpAddress"),
+            state=_STATES.get(_get_child_text(item, "instanceState/name"), "unknown"),
+            created_at=_get_child_text(item, "launchTime"),
             cluster=tags.pop(CLUSTER_TAG, ""),
             operation=tags.pop(OPERATION_TAG, ""),
             tags=tags,
@@ -367,21 +384,25 @@ def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[s
     `elastic` maps (interface ID, private address) to the account's Elastic IPs.
     """
     interfaces = item.findall("networkInterfaceSet/item")
-    primary = next((each for each in interfaces if _text(each, "attachment/deviceIndex") == "0"), Element("none"))
-    interface_id, public = _text(primary, "networkInterfaceId"), _text(item, "ipAddress")
+    primary = next(
+        (each for each in interfaces if _get_child_text(each, "attachment/deviceIndex") == "0"), Element("none")
+    )
+    interface_id, public = _get_child_text(primary, "networkInterfaceId"), _get_child_text(item, "ipAddress")
     obstacle = "" if interface_id else "its instance has no network interface"
-    if (other := elastic.get((interface_id, _text(primary, "privateIpAddress")), address.address)) != address.address:
+    if (
+        other := elastic.get((interface_id, _get_child_text(primary, "privateIpAddress")), address.address)
+    ) != address.address:
         obstacle = obstacle or f"its instance has the Elastic IP {other}, which it would lose"
     own = "" if public == address.address else public
     return Host(
-        id=_text(item, "instanceId"),
-        name=_tags(item).get("Name", ""),
-        is_stopped=_text(item, "instanceState/name") == "stopped",
+        id=_get_child_text(item, "instanceId"),
+        name=_parse_tags(item).get("Name", ""),
+        is_stopped=_get_child_text(item, "instanceState/name") == "stopped",
         public=(own,) if own else (),
-        private=tuple(_text(each, "privateIpAddress") for each in interfaces),
-        macs=tuple(_text(each, "macAddress").lower() for each in interfaces),
+        private=tuple(_get_child_text(each, "privateIpAddress") for each in interfaces),
+        macs=tuple(_get_child_text(each, "macAddress").lower() for each in interfaces),
         interface_id=interface_id,
-        delivered_to=_text(primary, "privateIpAddress"),
+        delivered_to=_get_child_text(primary, "privateIpAddress"),
         displaced=own,
         obstacle=obstacle,
     )
@@ -392,7 +413,7 @@ def _encode_user_data(user_data: str) -> str:
     return base64.b64encode(gzip.compress(user_data.encode(), mtime=0)).decode() if user_data else ""
 
 
-def _filters(filters: Mapping[str, list[str]]) -> dict[str, str]:
+def _encode_filters(filters: Mapping[str, list[str]]) -> dict[str, str]:
     asked = {}
     for i, (name, values) in enumerate(filters.items(), 1):
         asked[f"Filter.{i}.Name"] = name
@@ -403,25 +424,25 @@ def _filters(filters: Mapping[str, list[str]]) -> dict[str, str]:
 def _parse_instance_type(item: Element) -> InstanceType:
     words = [word.text or "" for word in item.iterfind("processorInfo/supportedArchitectures/item")]
     return InstanceType(
-        name=_text(item, "instanceType"),
-        cpu_cores=float(_text(item, "vCpuInfo/defaultVCpus") or 0),
-        memory_bytes=int(_text(item, "memoryInfo/sizeInMiB") or 0) << 20,
-        disk_bytes=int(_text(item, "instanceStorageInfo/totalSizeInGB") or 0) * 10**9,
+        name=_get_child_text(item, "instanceType"),
+        cpu_cores=float(_get_child_text(item, "vCpuInfo/defaultVCpus") or 0),
+        memory_bytes=int(_get_child_text(item, "memoryInfo/sizeInMiB") or 0) << 20,
+        disk_bytes=int(_get_child_text(item, "instanceStorageInfo/totalSizeInGB") or 0) * 10**9,
         architecture=next((_ARCHITECTURES[word] for word in words if word in _ARCHITECTURES), "amd64"),
     )
 
 
-def _list_disks(image: Element) -> dict[str, int]:
+def _list_image_disks(image: Element) -> dict[str, int]:
     """Return the sizes in GB of an image's EBS volumes, by device."""
     return {
-        _text(disk, "deviceName"): int(_text(disk, "ebs/volumeSize") or 0)
+        _get_child_text(disk, "deviceName"): int(_get_child_text(disk, "ebs/volumeSize") or 0)
         for disk in image.iterfind("blockDeviceMapping/item")
         if disk.find("ebs") is not None
     }
 
 
-def _tags(item: Element) -> dict[str, str]:
-    return {_text(tag, "key"): _text(tag, "value") for tag in item.iterfind("tagSet/item")}
+def _parse_tags(item: Element) -> dict[str, str]:
+    return {_get_child_text(tag, "key"): _get_child_text(tag, "value") for tag in item.iterfind("tagSet/item")}
 
 
 def _parse_xml(content: bytes) -> Element:
@@ -429,11 +450,11 @@ def _parse_xml(content: bytes) -> Element:
     return ElementTree.fromstring(re.sub(rb'\sxmlns="[^"]*"', b"", content))
 
 
-def _text(element: Element, path: str) -> str:
+def _get_child_text(element: Element, path: str) -> str:
     return (element.findtext(path) or "").strip()
 
 
-def _first(answer: Any, path: str, otherwise: str = "AWS: the response has no machine") -> Element:
+def _require_element(answer: Any, path: str, otherwise: str = "AWS: the response has no machine") -> Element:
     found = answer.find(path)
     if not isinstance(found, Element):
         raise CloudRefusal(otherwise)

@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct, field
 
 from hivemind.cloud.prices import Price, Prices, add_price
-from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
 
 _LINUX_ON_DEMAND = {
     "operatingSystem": "Linux",
@@ -27,40 +27,40 @@ _FAMILIES = (("Compute Instance", "Shared"), ("Compute Instance (bare metal)", "
 """The product families to query, each with its default tenancy. Bare metal is never shared."""
 
 
-class _Attributes(Struct, frozen=True, rename="camel"):
+class _ProductAttributes(Struct, frozen=True, rename="camel"):
     instance_type: str = ""
 
 
 class _Product(Struct, frozen=True):
-    attributes: _Attributes
+    attributes: _ProductAttributes
 
 
-class _Dimension(Struct, frozen=True, rename="camel"):
+class _PriceDimension(Struct, frozen=True, rename="camel"):
     unit: str
     price_per_unit: dict[str, str]
 
 
-class _Term(Struct, frozen=True, rename="camel"):
-    price_dimensions: dict[str, _Dimension]
+class _PricingTerm(Struct, frozen=True, rename="camel"):
+    price_dimensions: dict[str, _PriceDimension]
 
 
-class _Terms(Struct, frozen=True):
-    on_demand: dict[str, _Term] = field(default_factory=dict, name="OnDemand")
+class _PricingTerms(Struct, frozen=True):
+    on_demand: dict[str, _PricingTerm] = field(default_factory=dict, name="OnDemand")
 
 
-class _Offer(Struct, frozen=True):
+class _ProductOffer(Struct, frozen=True):
     product: _Product
-    terms: _Terms
+    terms: _PricingTerms
 
 
-class _Page(Struct, frozen=True, rename="pascal"):
+class _PriceListPage(Struct, frozen=True, rename="pascal"):
     """One page of results. Each item of `price_list` is a JSON document encoded as a string."""
 
     price_list: list[str]
     next_token: str | None = None
 
 
-def api_region(region: str) -> str:
+def choose_pricing_region(region: str) -> str:
     """Return the nearest region that hosts the Price List API.
 
     Only a few regions host it, but each serves the prices of all regions in its partition.
@@ -71,11 +71,11 @@ def api_region(region: str) -> str:
     return "ap-south-1" if region.startswith("ap-") else "us-east-1"
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     error = parse_json_object(answer)
     code = str(error.get("__type", "")).rpartition("#")[2]
     words = error.get("message") or error.get("Message") or ""
-    return Fault(f"{code}: {words}" if code else answer.text, throttled=code == "ThrottlingException")
+    return ProviderFault(f"{code}: {words}" if code else answer.text, throttled=code == "ThrottlingException")
 
 
 class Ec2Prices:
@@ -114,9 +114,9 @@ class Ec2Prices:
 
 def _parse_price_page(answer: bytes, found: dict[str, Price]) -> str | None:
     """Parse one page, add its prices to `found`, and return the token of the next page."""
-    page = msgspec.json.decode(answer, type=_Page)
+    page = msgspec.json.decode(answer, type=_PriceListPage)
     for text in page.price_list:
-        offer = msgspec.json.decode(text, type=_Offer)
+        offer = msgspec.json.decode(text, type=_ProductOffer)
         for term in offer.terms.on_demand.values():
             for dimension in term.price_dimensions.values():
                 if dimension.unit == "Hrs":

@@ -24,8 +24,8 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import dry_run, images
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, after_acceptance
-from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, treat_errors_as_uncertain
+from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
 
 log = structlog.get_logger()
 _COMPUTE_API_VERSION, _NETWORK_API_VERSION, _SKUS_API_VERSION, _GALLERIES_API_VERSION = (
@@ -49,11 +49,11 @@ _POLL_INTERVAL_S = 5.0
 _CREATE_TIMEOUT_S = 300.0
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     error = parse_json_object(answer).get("error") or {}
     if isinstance(error, str):
-        return Fault(f"{parse_json_object(answer).get('error_description', '')} ({error})")
-    return Fault(f"{error.get('message', answer.text)} ({error.get('code', answer.status_code)})")
+        return ProviderFault(f"{parse_json_object(answer).get('error_description', '')} ({error})")
+    return ProviderFault(f"{error.get('message', answer.text)} ({error.get('code', answer.status_code)})")
 
 
 class Azure:
@@ -74,13 +74,13 @@ class Azure:
         await self._get(await self._group(), version="2021-04-01")
         if len(self._provider.firewalls) > 1:
             raise CloudRefusal("firewalls: Azure takes one network security group for a machine")
-        await self._list_sizes()
+        await self._list_vm_sizes()
 
     async def instances(self, operation: str = "") -> list[Instance]:
         compute, network = await self._group("Microsoft.Compute"), await self._group("Microsoft.Network")
         machines = [
             machine
-            for machine in await self._fetch_all(f"{compute}/virtualMachines", _COMPUTE_API_VERSION)
+            for machine in await self._fetch_all_pages(f"{compute}/virtualMachines", _COMPUTE_API_VERSION)
             if machine["location"].lower() == self._region
             and (not operation or (machine.get("tags") or {}).get(OPERATION_TAG) == operation)
         ]
@@ -89,11 +89,11 @@ class Azure:
         powers = await self._list_power_states()
         addresses = {
             address["id"].lower(): address["properties"].get("ipAddress", "")
-            for address in await self._fetch_all(f"{network}/publicIPAddresses", _NETWORK_API_VERSION)
+            for address in await self._fetch_all_pages(f"{network}/publicIPAddresses", _NETWORK_API_VERSION)
         }
         interfaces = {
-            interface["id"].lower(): _first_address(interface, addresses)
-            for interface in await self._fetch_all(f"{network}/networkInterfaces", _NETWORK_API_VERSION)
+            interface["id"].lower(): _get_interface_addresses(interface, addresses)
+            for interface in await self._fetch_all_pages(f"{network}/networkInterfaces", _NETWORK_API_VERSION)
         }
         return [self._parse_instance(machine, powers, interfaces) for machine in machines]
 
@@ -106,7 +106,7 @@ class Azure:
             "PUT", url, params={"api-version": _COMPUTE_API_VERSION}, body=body, headers=headers, repeat=False
         )
         deadline = trio.current_time() + _CREATE_TIMEOUT_S
-        with after_acceptance():
+        with treat_errors_as_uncertain():
             while machine["properties"]["provisioningState"] == "Creating" and trio.current_time() < deadline:
                 await trio.sleep(_POLL_INTERVAL_S)
                 machine = await self._api.json(
@@ -120,7 +120,7 @@ class Azure:
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Simulate a dry run by looking up the resources that `order` names. Azure has dry runs only for templates."""
-        size = await self._find_size(order)
+        size = await self._find_vm_size(order)
         zones = _list_zones(size)
         if order.zone and order.zone not in zones:
             raise CloudRefusal(
@@ -130,9 +130,9 @@ class Azure:
         await self._make_create_body(order, image)
         await self._check_image(order, image)
         if order.network:
-            await self._check_id("network", order.network, _NETWORK_API_VERSION)
+            await self._check_resource_exists("network", order.network, _NETWORK_API_VERSION)
         for firewall in order.firewalls[:1]:
-            await self._check_id("firewalls", firewall, _NETWORK_API_VERSION)
+            await self._check_resource_exists("firewalls", firewall, _NETWORK_API_VERSION)
 
     async def delete(self, instance: Instance) -> None:
         """Delete the machine.
@@ -155,7 +155,7 @@ class Azure:
 
     async def types(self) -> list[InstanceType]:
         found = []
-        for size in await self._list_sizes():
+        for size in await self._list_vm_sizes():
             able = _read_capabilities(size)
             found.append(
                 InstanceType(
@@ -169,7 +169,9 @@ class Azure:
 
     async def ssh_keys(self) -> list[SshKey]:
         path = f"{await self._group('Microsoft.Compute')}/sshPublicKeys"
-        return [SshKey(id=key["name"], name=key["name"]) for key in await self._fetch_all(path, _COMPUTE_API_VERSION)]
+        return [
+            SshKey(id=key["name"], name=key["name"]) for key in await self._fetch_all_pages(path, _COMPUTE_API_VERSION)
+        ]
 
     async def networks(self) -> list[CloudNetwork]:
         path = f"{await self._group('Microsoft.Network')}/virtualNetworks"
@@ -179,7 +181,7 @@ class Azure:
                 name=f"{network['name']}/{subnet['name']}",
                 range=subnet["properties"].get("addressPrefix", ""),
             )
-            for network in await self._fetch_all(path, _NETWORK_API_VERSION)
+            for network in await self._fetch_all_pages(path, _NETWORK_API_VERSION)
             if network["location"].lower() == self._region
             for subnet in network["properties"].get("subnets") or ()
         ]
@@ -201,17 +203,17 @@ class Azure:
         return f"/subscriptions/{await self._resolve_subscription()}/providers/Microsoft.Compute/{path}"
 
     async def _make_machine_url(self, name: str) -> str:
-        return self._url(f"{await self._group('Microsoft.Compute')}/virtualMachines/{name}")
+        return self._make_api_url(f"{await self._group('Microsoft.Compute')}/virtualMachines/{name}")
 
-    def _url(self, path: str) -> str:
+    def _make_api_url(self, path: str) -> str:
         return (self._provider.endpoint or "https://management.azure.com").rstrip("/") + path
 
     async def _get(self, path: str, *, version: str) -> Any:
-        return await self._api.json("GET", self._url(path), params={"api-version": version})
+        return await self._api.json("GET", self._make_api_url(path), params={"api-version": version})
 
-    async def _fetch_all(self, path: str, version: str, **asked: str) -> list[Any]:
+    async def _fetch_all_pages(self, path: str, version: str, **asked: str) -> list[Any]:
         found: list[Any] = []
-        url, params = self._url(path), {"api-version": version, **asked}
+        url, params = self._make_api_url(path), {"api-version": version, **asked}
         while url:
             page = await self._api.json("GET", url, params=params)
             found += page["value"]
@@ -222,7 +224,7 @@ class Azure:
     async def _list_power_states(self) -> dict[str, InstanceState]:
         """Return the machines' power states by lower-case ID, or an empty mapping if permission is denied."""
         try:
-            machines = await self._fetch_all(
+            machines = await self._fetch_all_pages(
                 await self._make_compute_path("virtualMachines"), _COMPUTE_API_VERSION, statusOnly="true"
             )
         except CloudRefusal as error:
@@ -231,10 +233,10 @@ class Azure:
             return {}
         return {machine["id"].lower(): _get_power_state(machine) for machine in machines}
 
-    async def _list_sizes(self) -> list[Any]:
+    async def _list_vm_sizes(self) -> list[Any]:
         """Return the VM sizes that the subscription may use in the region. Raises CloudRefusal if Azure lists none."""
         try:
-            skus = await self._fetch_all(
+            skus = await self._fetch_all_pages(
                 await self._make_compute_path("skus"), _SKUS_API_VERSION, **{"$filter": f"location eq '{self._region}'"}
             )
         except CloudRefusal as error:
@@ -248,8 +250,8 @@ class Azure:
             and all(limit.get("type") != "Location" for limit in sku.get("restrictions") or ())
         ]
 
-    async def _find_size(self, order: InstanceRequest) -> Any:
-        for size in await self._list_sizes():
+    async def _find_vm_size(self, order: InstanceRequest) -> Any:
+        for size in await self._list_vm_sizes():
             if size["name"].lower() == order.instance_type.lower():
                 return size
         raise CloudRefusal(f"instance_type: {order.instance_type!r} is not available in {self._region}")
@@ -261,7 +263,7 @@ class Azure:
         )
         return [item["name"] for item in await self._get(whole, version=_COMPUTE_API_VERSION)]
 
-    async def _check_id(self, field: str, resource_id: str, version: str) -> None:
+    async def _check_resource_exists(self, field: str, resource_id: str, version: str) -> None:
         if _ID.fullmatch(resource_id) is None:
             raise CloudRefusal(f"{field}: expected an id that begins with /subscriptions/, got {resource_id!r}")
         with dry_run.report_missing_field("Azure", field, resource_id):
@@ -278,7 +280,7 @@ class Azure:
                 raise CloudRefusal(f"image: Azure has no {name!r}")
         elif _ID.fullmatch(order.image):
             version = _GALLERIES_API_VERSION if "/galleries/" in order.image.lower() else _COMPUTE_API_VERSION
-            await self._check_id("image", order.image.removesuffix("/versions/latest"), version)
+            await self._check_resource_exists("image", order.image.removesuffix("/versions/latest"), version)
 
     async def _make_create_body(self, order: InstanceRequest, image: Mapping[str, str]) -> dict[str, Any]:
         network = order.network
@@ -317,7 +319,7 @@ class Azure:
                     "customData": base64.b64encode(order.user_data.encode()).decode(),
                     "linuxConfiguration": {
                         "disablePasswordAuthentication": True,
-                        "ssh": {"publicKeys": await self._public_keys(order)},
+                        "ssh": {"publicKeys": await self._resolve_ssh_public_keys(order)},
                     },
                 },
                 "networkProfile": {
@@ -340,13 +342,13 @@ class Azure:
         parts = (
             order.image.split(":")
             if order.image
-            else await self._find_debian(order, size or await self._find_size(order))
+            else await self._find_debian_image(order, size or await self._find_vm_size(order))
         )
         if len(parts) != 4:
             raise CloudRefusal(f"image: expected PUBLISHER:OFFER:SKU:VERSION or an id, got {order.image!r}")
         return dict(zip(("publisher", "offer", "sku", "version"), parts, strict=True))
 
-    async def _find_debian(self, order: InstanceRequest, size: Mapping[str, Any]) -> list[str]:
+    async def _find_debian_image(self, order: InstanceRequest, size: Mapping[str, Any]) -> list[str]:
         """Return the publisher, offer, SKU and version of the newest Debian image that the VM size can boot."""
         able = _read_capabilities(size)
         if able.get("CpuArchitectureType") == "Arm64":
@@ -359,7 +361,7 @@ class Azure:
                 return ["Debian", offer, sku, "latest"]
         raise images.make_no_debian_error("Azure", order.instance_type)
 
-    async def _public_keys(self, order: InstanceRequest) -> list[dict[str, str]]:
+    async def _resolve_ssh_public_keys(self, order: InstanceRequest) -> list[dict[str, str]]:
         """Return the SSH public keys for a new machine.
 
         Azure requires a key. If none is requested, this generates one and discards its private half.
@@ -413,22 +415,24 @@ def _list_zones(size: Mapping[str, Any]) -> list[str]:
     return sorted(offered - {zone for limit in limits for zone in limit.get("zones") or ()})
 
 
-def _statuses(machine: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+def _get_vm_statuses(machine: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return (machine["properties"].get("instanceView") or {}).get("statuses") or []
 
 
 def _get_power_state(machine: Mapping[str, Any]) -> InstanceState:
-    return next((_STATES[status["code"]] for status in _statuses(machine) if status["code"] in _STATES), "unknown")
+    return next(
+        (_STATES[status["code"]] for status in _get_vm_statuses(machine) if status["code"] in _STATES), "unknown"
+    )
 
 
 def _describe_failure(machine: Mapping[str, Any]) -> str:
     """Return Azure's error message for a failed machine, with its code, such as ``AllocationFailed``."""
-    failed = (status for status in _statuses(machine) if status["code"].startswith("ProvisioningState/failed"))
+    failed = (status for status in _get_vm_statuses(machine) if status["code"].startswith("ProvisioningState/failed"))
     words = (f"{status.get('message', '')} ({status['code'].rpartition('/')[2]})" for status in failed)
     return next(words, "the machine could not be created")
 
 
-def _first_address(interface: Mapping[str, Any], addresses: Mapping[str, str]) -> tuple[str, str]:
+def _get_interface_addresses(interface: Mapping[str, Any], addresses: Mapping[str, str]) -> tuple[str, str]:
     """Return the private and the public IP address of a network interface."""
     places = interface["properties"].get("ipConfigurations") or [{"properties": {}}]
     place = places[0]["properties"]

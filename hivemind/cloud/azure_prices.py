@@ -13,13 +13,13 @@ import trio
 from msgspec import Struct
 
 from hivemind.cloud.prices import Price, Prices, add_price
-from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
 
 _EXCLUDED_PRODUCTS = re.compile(r"Windows|Cloud ?Services| Spot$| Low Priority$", re.IGNORECASE)
 """Matches prices that are not for on-demand Linux machines. Only the product and SKU names reveal this."""
 
 
-class _Item(Struct, frozen=True, rename="camel"):
+class _RetailPrice(Struct, frozen=True, rename="camel"):
     """One entry of the price list. `arm_sku_name` is the instance type."""
 
     retail_price: float
@@ -30,14 +30,14 @@ class _Item(Struct, frozen=True, rename="camel"):
     arm_sku_name: str | None = None
 
 
-class _Page(Struct, frozen=True, rename="pascal"):
-    items: list[_Item]
+class _RetailPricePage(Struct, frozen=True, rename="pascal"):
+    items: list[_RetailPrice]
     next_page_link: str | None = None
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     error = parse_json_object(answer).get("Error") or {}
-    return Fault(str(error.get("Message", answer.text)))
+    return ProviderFault(str(error.get("Message", answer.text)))
 
 
 class AzurePrices:
@@ -63,7 +63,7 @@ class AzurePrices:
 
 def _parse_price_page(answer: bytes, found: dict[str, Price]) -> str | None:
     """Parse one page, add its prices to `found`, and return the URL of the next page."""
-    page = msgspec.json.decode(answer, type=_Page)
+    page = msgspec.json.decode(answer, type=_RetailPricePage)
     for item in page.items:
         is_other = _EXCLUDED_PRODUCTS.search(item.product_name) or _EXCLUDED_PRODUCTS.search(item.sku_name)
         if item.arm_sku_name and item.unit_of_measure == "1 Hour" and not is_other:

@@ -121,14 +121,14 @@ async def _fetch_token(client: httpx2.AsyncClient, url: str, form: Mapping[str, 
     raise CloudRefusal(f"the credentials were rejected: {words}")
 
 
-class MachineRole:
+class InstanceRoleClient:
     """Fetches the credentials of this machine's instance role from the metadata server at `url`."""
 
     def __init__(self, client: httpx2.AsyncClient, url: str) -> None:
         self._client = client
         self._url = url.rstrip("/")
 
-    async def aws_key(self) -> tuple[AwsKey, float]:
+    async def fetch_aws_key(self) -> tuple[AwsKey, float]:
         """Fetch the role's temporary AWS key with IMDSv2. Return the key and its lifetime in seconds."""
         session = (
             await self._request_metadata("PUT", "/latest/api/token", {"X-aws-ec2-metadata-token-ttl-seconds": "300"})
@@ -141,11 +141,11 @@ class MachineRole:
         return AwsKey(found["AccessKeyId"], found["SecretAccessKey"], found["Token"]), lifetime_s
 
     async def google_token(self) -> tuple[str, float]:
-        found = self._json(await self._google("instance/service-accounts/default/token"))
+        found = self._json(await self._request_google_metadata("instance/service-accounts/default/token"))
         return found["access_token"], float(found["expires_in"])
 
-    async def google_project(self) -> str:
-        return (await self._google("project/project-id")).text.strip()
+    async def fetch_google_project(self) -> str:
+        return (await self._request_google_metadata("project/project-id")).text.strip()
 
     async def azure_token(self, resource: str) -> tuple[str, float]:
         params = {"api-version": "2018-02-01", "resource": resource}
@@ -154,7 +154,7 @@ class MachineRole:
         )
         return found["access_token"], float(found["expires_in"])
 
-    async def azure_subscription(self) -> str:
+    async def fetch_azure_subscription(self) -> str:
         params = {"api-version": "2021-02-01"}
         return str(
             self._json(await self._request_metadata("GET", "/metadata/instance/compute", {"Metadata": "true"}, params))[
@@ -162,7 +162,7 @@ class MachineRole:
             ]
         )
 
-    async def _google(self, path: str) -> httpx2.Response:
+    async def _request_google_metadata(self, path: str) -> httpx2.Response:
         return await self._request_metadata("GET", f"/computeMetadata/v1/{path}", {"Metadata-Flavor": "Google"})
 
     async def _request_metadata(

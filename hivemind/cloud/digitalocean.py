@@ -29,18 +29,18 @@ from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import dry_run, images
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
-from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
 
 log = structlog.get_logger()
 _STATES: Mapping[str, InstanceState] = {"new": "pending", "active": "running", "off": "stopped", "archive": "stopped"}
 _TAG = re.compile(r"[A-Za-z0-9:_-]{1,255}")
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     error = parse_json_object(answer)
     # The Unix time at which the oldest request of the last hour stops counting towards the rate limit.
     reset = answer.headers.get("ratelimit-reset", "")
-    return Fault(
+    return ProviderFault(
         f"{error.get('message', answer.text)} ({error.get('id', answer.status_code)})",
         # A droplet or an address allows only one action at a time.
         throttled=answer.status_code == 422 and "pending event" in answer.text,
@@ -60,16 +60,16 @@ class DigitalOcean:
         self._api = api
 
     async def check(self) -> None:
-        regions = [region["slug"] for region in await self._fetch_all("regions", "regions", {})]
+        regions = [region["slug"] for region in await self._fetch_all_pages("regions", "regions", {})]
         if self._region not in regions:
             raise CloudRefusal(f"region: DigitalOcean has no {self._region!r}; there are: {', '.join(sorted(regions))}")
 
     async def instances(self, operation: str = "") -> list[Instance]:
         asked = {"tag_name": f"{OPERATION_TAG}:{operation}"} if operation else {}
-        found = await self._fetch_all("droplets", "droplets", asked)
+        found = await self._fetch_all_pages("droplets", "droplets", asked)
         if not (operation and found):
             # GPU droplets need a separate request, which cannot filter by tag.
-            found += await self._fetch_all("droplets", "droplets", {"type": "gpus"})
+            found += await self._fetch_all_pages("droplets", "droplets", {"type": "gpus"})
         droplets = map(_parse_instance, found)
         return [each for each in droplets if each.region == self._region and operation in ("", each.operation)]
 
@@ -82,7 +82,9 @@ class DigitalOcean:
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         self._make_create_body(order)
-        sizes = [size for size in await self._fetch_all("sizes", "sizes", {}) if size["slug"] == order.instance_type]
+        sizes = [
+            size for size in await self._fetch_all_pages("sizes", "sizes", {}) if size["slug"] == order.instance_type
+        ]
         dry_run.check(
             "DigitalOcean",
             self._region,
@@ -92,7 +94,7 @@ class DigitalOcean:
             ssh_keys={text for key in await self.ssh_keys() for text in (key.id, key.fingerprint)},
         )
         image = await self._find_image(order)
-        if not self._is_offered(image):
+        if not self._is_image_available(image):
             raise CloudRefusal(f"image: {order.image!r} is not available in {self._region}")
         dry_run.check_disk(order, image_gb=image.get("min_disk_size") or 0, type_gb=sizes[0]["disk"])
         if order.network and all(network.id != order.network for network in await self.networks()):
@@ -109,10 +111,10 @@ class DigitalOcean:
             log.info("cloud_tag_left", provider="DigitalOcean", operation=instance.operation, reason=str(error))
 
     async def start(self, instance: Instance) -> None:
-        await self._run_action(instance, "power_on")
+        await self._run_droplet_action(instance, "power_on")
 
     async def stop(self, instance: Instance) -> None:
-        await self._run_action(instance, "shutdown")
+        await self._run_droplet_action(instance, "shutdown")
 
     async def types(self) -> list[InstanceType]:
         return [
@@ -124,20 +126,20 @@ class DigitalOcean:
                 hourly_price=round(float(size["price_hourly"]), 5),
                 currency="USD",
             )
-            for size in await self._fetch_all("sizes", "sizes", {})
+            for size in await self._fetch_all_pages("sizes", "sizes", {})
             if size["available"] and self._region in size["regions"]
         ]
 
     async def ssh_keys(self) -> list[SshKey]:
         return [
             SshKey(id=str(key["id"]), name=key["name"], fingerprint=key["fingerprint"])
-            for key in await self._fetch_all("account/keys", "ssh_keys", {})
+            for key in await self._fetch_all_pages("account/keys", "ssh_keys", {})
         ]
 
     async def networks(self) -> list[CloudNetwork]:
         return [
             CloudNetwork(id=network["id"], name=network["name"], range=network["ip_range"])
-            for network in await self._fetch_all("vpcs", "vpcs", {})
+            for network in await self._fetch_all_pages("vpcs", "vpcs", {})
             if network["region"] == self._region
         ]
 
@@ -159,10 +161,10 @@ class DigitalOcean:
     async def list_hosts(self, address: ProviderAddress) -> list[Host]:
         path, key = ("reserved_ipv6", "reserved_ipv6s") if ":" in address.address else ("reserved_ips",) * 2
         reserved: dict[int, set[str]] = {}
-        for each in await self._fetch_all(path, key, {}):
-            reserved.setdefault((each.get("droplet") or {}).get("id", 0), set()).add(_canonical(each["ip"]))
-        droplets = await self._fetch_all("droplets", "droplets", {})
-        droplets += await self._fetch_all("droplets", "droplets", {"type": "gpus"})
+        for each in await self._fetch_all_pages(path, key, {}):
+            reserved.setdefault((each.get("droplet") or {}).get("id", 0), set()).add(_normalize_ip_address(each["ip"]))
+        droplets = await self._fetch_all_pages("droplets", "droplets", {})
+        droplets += await self._fetch_all_pages("droplets", "droplets", {"type": "gpus"})
         return [_make_host(droplet, address, reserved.get(droplet["id"], set())) for droplet in droplets]
 
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
@@ -182,19 +184,19 @@ class DigitalOcean:
         if order.image:
             with dry_run.report_missing_field("DigitalOcean", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{quote(order.image, safe='')}"))["image"]
-        found = await self._fetch_all("images", "images", {"type": "distribution"})
-        offered = {image["slug"] or "": image for image in found if self._is_offered(image)}
+        found = await self._fetch_all_pages("images", "images", {"type": "distribution"})
+        offered = {image["slug"] or "": image for image in found if self._is_image_available(image)}
         pattern = r"debian-(\d+)-x64"
         slug = images.choose_newest(offered, pattern, provider="DigitalOcean", instance_type=order.instance_type)
         return offered[slug]
 
-    def _is_offered(self, image: Mapping[str, Any]) -> bool:
+    def _is_image_available(self, image: Mapping[str, Any]) -> bool:
         return image["status"] == "available" and self._region in image["regions"]
 
-    async def _run_action(self, instance: Instance, kind: str) -> None:
+    async def _run_droplet_action(self, instance: Instance, kind: str) -> None:
         await self._api.json("POST", f"{self._url}/droplets/{instance.id}/actions", body={"type": kind})
 
-    async def _fetch_all(self, path: str, key: str, asked: Mapping[str, str]) -> list[Any]:
+    async def _fetch_all_pages(self, path: str, key: str, asked: Mapping[str, str]) -> list[Any]:
         found: list[Any] = []
         page = 1
         while True:
@@ -225,7 +227,7 @@ class DigitalOcean:
         return {**body, "vpc_uuid": order.network} if order.network else body
 
 
-def _canonical(address: str) -> str:
+def _normalize_ip_address(address: str) -> str:
     return str(ipaddress.ip_address(address))
 
 
@@ -237,7 +239,7 @@ def _make_host(droplet: Mapping[str, Any], address: ProviderAddress, reserved: C
     """
     networks, region = droplet.get("networks") or {}, droplet["region"]["slug"]
     listed = [*(networks.get("v4") or ()), *(networks.get("v6") or ())]
-    public = [_canonical(each["ip_address"]) for each in listed if each["type"] == "public"]
+    public = [_normalize_ip_address(each["ip_address"]) for each in listed if each["type"] == "public"]
     obstacle = ""
     if region != address.area:
         obstacle = f"its droplet is in {region}, and the address in {address.area}"

@@ -64,7 +64,7 @@ class BrokenMachine(CloudRefusal):
 
 
 @contextmanager
-def after_acceptance() -> Iterator[None]:
+def treat_errors_as_uncertain() -> Iterator[None]:
     """Convert cloud errors in the block to a CloudAway error that leaves open whether the machine exists.
 
     Use this after the provider has accepted a create request. The new error does not have `refused` set. Otherwise, a

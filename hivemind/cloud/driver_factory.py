@@ -21,14 +21,14 @@ from hivemind.cloud.credentials import (
     AzureKey,
     ExpiringCache,
     GoogleKey,
-    MachineRole,
+    InstanceRoleClient,
     azure_token,
     google_token,
     make_bearer_auth,
 )
 from hivemind.cloud.driver import Driver
 from hivemind.cloud.prices import Prices
-from hivemind.cloud.requests import Authorise, Fault, ProviderHttpClient
+from hivemind.cloud.requests import Authorise, ProviderFault, ProviderHttpClient
 
 _AUTHORITY = "https://login.microsoftonline.com"
 _MANAGEMENT = "https://management.azure.com"
@@ -53,23 +53,29 @@ class DriverFactory:
     ) -> tuple[Driver, Callable[[], Awaitable[Prices]] | None]:
         """Return a provider's driver, and a function that fetches prices if its machine types do not include them."""
 
-        def api(name: str, authorise: Authorise, fault: Callable[[httpx2.Response], Fault]) -> ProviderHttpClient:
+        def api(
+            name: str, authorise: Authorise, fault: Callable[[httpx2.Response], ProviderFault]
+        ) -> ProviderHttpClient:
             return ProviderHttpClient(name, client, authorise, fault, rng=self._rng)
 
         match provider.provider_type:
             case "aws":
-                key = _constant(_aws_key(secret)) if secret else ExpiringCache(self._open_machine_role().aws_key)
-                region = aws_prices.api_region(provider.region)
+                key = (
+                    _make_constant_getter(_parse_aws_secret(secret))
+                    if secret
+                    else ExpiringCache(self._open_machine_role().fetch_aws_key)
+                )
+                region = aws_prices.choose_pricing_region(provider.region)
                 priced = api("AWS", aws.make_signer(region, key, "pricing"), aws_prices.parse_fault)
                 prices = aws_prices.Ec2Prices(provider.region, aws.endpoint(provider, "api.pricing", region), priced)
                 return aws.Ec2(
                     provider, api("AWS", aws.make_signer(provider.region, key), aws.parse_fault)
                 ), prices.fetch
             case "gcp":
-                token, project = self._log_in_to_google(secret, client)
+                token, project = self._make_google_credentials(secret, client)
                 return gcp.Gcp(provider, api("Google", make_bearer_auth(token), gcp.parse_fault), project), None
             case "azure":
-                token, subscription = self._log_in_to_azure(provider, secret, client)
+                token, subscription = self._make_azure_credentials(provider, secret, client)
                 url = f"{(provider.endpoint or _AZURE_PRICES).rstrip('/')}/api/retail/prices"
                 public = api("Azure", _skip_authorization, azure_prices.parse_fault)
                 return (
@@ -78,26 +84,26 @@ class DriverFactory:
                 )
             case "hetzner":
                 return hetzner.Hetzner(
-                    provider, api("Hetzner", make_bearer_auth(_parse_token(secret)), hetzner.parse_fault)
+                    provider, api("Hetzner", make_bearer_auth(_make_token_getter(secret)), hetzner.parse_fault)
                 ), None
             case "digitalocean":
-                login = make_bearer_auth(_parse_token(secret))
+                login = make_bearer_auth(_make_token_getter(secret))
                 return digitalocean.DigitalOcean(provider, api("DigitalOcean", login, digitalocean.parse_fault)), None
 
-    def _log_in_to_google(
+    def _make_google_credentials(
         self, secret: str, client: httpx2.AsyncClient
     ) -> tuple[Callable[[], Awaitable[str]], Callable[[], Awaitable[str]]]:
         """Return the functions that fetch the access token and the project."""
         if not secret:
             role = self._open_machine_role()
-            return ExpiringCache(role.google_token), ExpiringCache(lambda: _without_expiry(role.google_project()))
+            return ExpiringCache(role.google_token), ExpiringCache(lambda: _without_expiry(role.fetch_google_project()))
         try:
-            key = msgspec.convert(_parse_object(secret), GoogleKey)
+            key = msgspec.convert(_parse_json_secret(secret), GoogleKey)
         except msgspec.ValidationError as error:
             raise CloudRefusal(f"secret: expected the JSON key of a service account: {error}") from error
-        return ExpiringCache(lambda: google_token(client, key)), _constant(key.project_id)
+        return ExpiringCache(lambda: google_token(client, key)), _make_constant_getter(key.project_id)
 
-    def _log_in_to_azure(
+    def _make_azure_credentials(
         self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
     ) -> tuple[Callable[[], Awaitable[str]], Callable[[], Awaitable[str]]]:
         """Return the functions that fetch the access token and the subscription."""
@@ -105,14 +111,14 @@ class DriverFactory:
             role = self._open_machine_role()
             return (
                 ExpiringCache(lambda: role.azure_token(f"{_MANAGEMENT}/")),
-                ExpiringCache(lambda: _without_expiry(role.azure_subscription())),
+                ExpiringCache(lambda: _without_expiry(role.fetch_azure_subscription())),
             )
         # Accept the output of `az ad sp create-for-rbac`, with and without --json-auth.
-        fields = _parse_object(secret)
+        fields = _parse_json_secret(secret)
         key = AzureKey(
-            tenant=_get_field(fields, "tenantId", "tenant"),
-            client_id=_get_field(fields, "clientId", "appId"),
-            client_secret=_get_field(fields, "clientSecret", "password"),
+            tenant=_require_secret_field(fields, "tenantId", "tenant"),
+            client_id=_require_secret_field(fields, "clientId", "appId"),
+            client_secret=_require_secret_field(fields, "clientSecret", "password"),
             subscription=str(fields.get("subscriptionId", "")),
             # A custom endpoint has its own login server.
             authority=str(fields.get("activeDirectoryEndpointUrl") or provider.endpoint or _AUTHORITY),
@@ -120,18 +126,18 @@ class DriverFactory:
         if not key.subscription and "/" not in provider.project:
             raise CloudRefusal("project: expected SUBSCRIPTION/GROUP, because the secret has no subscriptionId")
         resource = str(fields.get("resourceManagerEndpointUrl") or _MANAGEMENT)
-        return ExpiringCache(lambda: azure_token(client, key, resource)), _constant(key.subscription)
+        return ExpiringCache(lambda: azure_token(client, key, resource)), _make_constant_getter(key.subscription)
 
-    def _open_machine_role(self) -> MachineRole:
+    def _open_machine_role(self) -> InstanceRoleClient:
         if self._metadata_url is None:
             raise CloudRefusal("secret: required, because the nodes of this cluster are not cloud machines")
         # A separate client, because the metadata server's address is forbidden for URLs that users supply.
         client = httpx2.AsyncClient(trust_env=False, verify=False)
         self._cleanup.push_async_callback(client.aclose)
-        return MachineRole(client, self._metadata_url)
+        return InstanceRoleClient(client, self._metadata_url)
 
 
-def _constant(value: Any) -> Callable[[], Awaitable[Any]]:
+def _make_constant_getter(value: Any) -> Callable[[], Awaitable[Any]]:
     async def get() -> Any:
         return value
 
@@ -146,20 +152,20 @@ async def _without_expiry(value: Awaitable[str]) -> tuple[str, float]:
     return await value, float("inf")
 
 
-def _parse_token(secret: str) -> Callable[[], Awaitable[str]]:
+def _make_token_getter(secret: str) -> Callable[[], Awaitable[str]]:
     if not secret or not secret.isascii() or not secret.isprintable() or " " in secret:
         raise CloudRefusal("secret: expected an API token")
-    return _constant(secret)
+    return _make_constant_getter(secret)
 
 
-def _aws_key(secret: str) -> aws.AwsKey:
+def _parse_aws_secret(secret: str) -> aws.AwsKey:
     try:
-        return aws.read_key(secret)
+        return aws.parse_aws_key(secret)
     except ValueError as error:
         raise CloudRefusal(f"secret: {error}") from error
 
 
-def _parse_object(secret: str) -> dict[str, Any]:
+def _parse_json_secret(secret: str) -> dict[str, Any]:
     try:
         content = json.loads(secret)
     except ValueError:
@@ -169,7 +175,7 @@ def _parse_object(secret: str) -> dict[str, Any]:
     return content
 
 
-def _get_field(fields: Mapping[str, Any], *names: str) -> str:
+def _require_secret_field(fields: Mapping[str, Any], *names: str) -> str:
     for name in names:
         if isinstance(fields.get(name), str) and fields[name]:
             return str(fields[name])

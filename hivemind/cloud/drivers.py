@@ -43,7 +43,7 @@ async def _fetch_prices(fetch: Callable[[], Awaitable[None]]) -> None:
         await fetch()
 
 
-class Drivers:
+class DriverCache:
     """Creates and caches the driver of each cloud provider.
 
     Args:
@@ -81,7 +81,7 @@ class Drivers:
         """Return the provider's driver. Raises CloudRefusal if the credentials cannot be read."""
         return (await self._get_or_create(provider)).driver
 
-    async def open_addresses(self, provider: CloudProvider) -> AddressDriver:
+    async def get_address_driver(self, provider: CloudProvider) -> AddressDriver:
         """Return the provider's driver for floating addresses.
 
         Raises CloudRefusal if the credentials cannot be read, or if addresses cannot be moved at this provider.

@@ -47,7 +47,7 @@ def _describe_problem(machine: CloudMachine, wall_s: float) -> str | None:
     return None
 
 
-def explain_missing_node(machine: CloudMachine, joining: Joining, instance: Instance | None) -> str:
+def explain_failed_join(machine: CloudMachine, joining: Joining, instance: Instance | None) -> str:
     """Explain why a machine has not joined, from its last progress report and its state at the provider."""
     if instance is None:
         return "the provider no longer has it"
@@ -62,7 +62,7 @@ def explain_missing_node(machine: CloudMachine, joining: Joining, instance: Inst
     if stage is MachineStage.INSTALLED:
         return f"it has installed Hivemind, but no node has admitted it. It must reach {', '.join(joining.members)}"
     causes = [f"it has not reported to any node. It must reach {', '.join(joining.servers)}"]
-    if all(_is_private(member.rpartition(":")[0].strip("[]")) for member in joining.members):
+    if all(_is_private_address(member.rpartition(":")[0].strip("[]")) for member in joining.members):
         causes.append("These addresses are private, so `network` must be the nodes' network, or have a route to it")
     elif not instance.public_ip:
         causes.append("It has no public address, so its network needs NAT")
@@ -71,7 +71,7 @@ def explain_missing_node(machine: CloudMachine, joining: Joining, instance: Inst
     return ". ".join(causes)
 
 
-def _is_private(host: str) -> bool:
+def _is_private_address(host: str) -> bool:
     try:
         return not ipaddress.ip_address(host).is_global
     except ValueError:

@@ -29,7 +29,7 @@ from consensus.model.address import FloatingAddress
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.replica.state_machine import StateMachine
-from hivemind.cloud.drivers import Drivers
+from hivemind.cloud.drivers import DriverCache
 from hivemind.cloud.machines import make_instance_request
 from hivemind.cloud.prices import PRICE_WAIT_S, REQUIRED_PRICE_WAIT_S
 from runtime.container_access import NodeUnreachable
@@ -99,7 +99,7 @@ class CloudProviders:
         self,
         nodes: Nodes,
         fsm: StateMachine,
-        drivers: Drivers,
+        drivers: DriverCache,
         *,
         leader: Callable[[], str | None],
         check_address: Callable[[FloatingAddress], Awaitable[None]],
@@ -153,40 +153,40 @@ class CloudProviders:
             case _CheckAddress(address):
                 return await self._check_address(address)
             case _Instances(name):
-                return await self._instances(name)
+                return await self._list_instances(name)
             case _Rehearse(name, spec):
-                provider = self._provider(spec.provider)
+                provider = self._require_provider(spec.provider)
                 row = CloudMachine(name=name, spec=spec, operation=str(uuid4()), created_at_s=0.0)
                 cluster = self._fsm.state.cluster
                 order = make_instance_request(row, provider, "" if cluster is None else cluster.id, "")
                 return await (await self._drivers.of(provider)).perform_dry_run(order)
             case _Power(name, instance_id, change):
-                driver = await self._drivers.of(self._provider(name))
+                driver = await self._drivers.of(self._require_provider(name))
                 instance = next((each for each in await driver.instances() if each.id == instance_id), None)
                 if instance is None:
                     raise CloudMissing(f"provider {name!r} has no instance {instance_id!r}")
                 return await (driver.start(instance) if change == "start" else driver.stop(instance))
             case _Types(name, needs_prices):
                 patience_s = REQUIRED_PRICE_WAIT_S if needs_prices else PRICE_WAIT_S
-                return await self._drivers.types(self._provider(name), patience_s=patience_s)
+                return await self._drivers.types(self._require_provider(name), patience_s=patience_s)
             case _Offers(name, kind):
-                driver = await self._drivers.of(self._provider(name))
+                driver = await self._drivers.of(self._require_provider(name))
                 return await (driver.ssh_keys() if kind == "ssh_keys" else driver.networks())
 
-    def _provider(self, name: str) -> CloudProvider:
+    def _require_provider(self, name: str) -> CloudProvider:
         provider = self._fsm.state.cloud_providers.get(name)
         if provider is None:
             raise CloudMissing(f"there is no cloud provider {name!r}")
         return provider
 
-    async def _instances(self, name: str) -> FoundInstances:
+    async def _list_instances(self, name: str) -> FoundInstances:
         """List the instances of the provider `name`, or of all providers if it is empty.
 
         An error from a named provider is raised. When listing all providers, errors are returned alongside the other
         providers' instances.
         """
         if name:
-            return FoundInstances({name: await (await self._drivers.of(self._provider(name))).instances()}, [])
+            return FoundInstances({name: await (await self._drivers.of(self._require_provider(name))).instances()}, [])
         found: dict[str, list[Instance]] = {}
         troubles: list[ProviderProblem] = []
 

@@ -25,8 +25,8 @@ from api.interfaces.cloud_instance import (
 )
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import dry_run, images
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest, after_acceptance
-from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest, treat_errors_as_uncertain
+from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
 
 _DEBIAN_PROJECT = "debian-cloud"
 """The project that publishes Debian's images."""
@@ -54,11 +54,11 @@ _POLL_INTERVAL_S = 2.0
 _CREATE_TIMEOUT_S = 300.0
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     error = parse_json_object(answer).get("error") or {}
     reasons = {each.get("reason", "") for each in error.get("errors", ())}
     throttled = bool(reasons & {"rateLimitExceeded", "userRateLimitExceeded"})
-    return Fault(str(error.get("message", answer.text)), throttled=throttled)
+    return ProviderFault(str(error.get("message", answer.text)), throttled=throttled)
 
 
 class Gcp:
@@ -74,7 +74,7 @@ class Gcp:
         self._project = project
 
     async def check(self) -> None:
-        await self._zones()
+        await self._list_zones()
 
     async def instances(self, operation: str = "") -> list[Instance]:
         asked = {"filter": f'labels.{OPERATION_TAG}="{operation}"'} if operation else {}
@@ -87,49 +87,57 @@ class Gcp:
 
     async def create(self, order: InstanceRequest) -> Instance:
         zone, kind = await self._choose_zone(order)
-        body = self._make_create_body(order, zone, order.image or await self._find_debian(order, kind))
+        body = self._make_create_body(order, zone, order.image or await self._find_debian_image(order, kind))
         path = f"zones/{zone}/instances"
         # The request ID makes the call idempotent.
         asked = {"requestId": str(UUID(order.operation))}
-        operation = await self._api.json("POST", await self._url(path), params=asked, body=body, repeat=False)
-        with after_acceptance():
+        operation = await self._api.json(
+            "POST", await self._make_project_url(path), params=asked, body=body, repeat=False
+        )
+        with treat_errors_as_uncertain():
             failure = await self._await_operation(operation, zone)
             if not failure:
-                return self._parse_instance(await self._api.json("GET", await self._url(f"{path}/{order.name}")))
+                return self._parse_instance(
+                    await self._api.json("GET", await self._make_project_url(f"{path}/{order.name}"))
+                )
         raise CloudRefusal(f"Google: {failure}")
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Simulate a dry run by looking up the resources that `order` names, since Google has no dry runs."""
         zone, kind = await self._choose_zone(order)
-        source = order.image or await self._find_debian(order, kind)
+        source = order.image or await self._find_debian_image(order, kind)
         self._make_create_body(order, zone, source)
         named = _IMAGE.fullmatch(source)
         if named is None:
             raise CloudRefusal(f"image: expected projects/PROJECT/global/images/[family/]NAME, got {source!r}")
         with dry_run.report_missing_field("Google", "image", source):
-            image = await self._api.json("GET", await self._url(named["path"], named["project"] or ""))
+            image = await self._api.json("GET", await self._make_project_url(named["path"], named["project"] or ""))
         if _is_retired(image):
             raise CloudRefusal(f"image: Google has retired {source!r}")
         of_image = _ARCHITECTURES.get(image.get("architecture", ""), "")
-        dry_run.check_architecture(order, of_image=of_image, of_type=_architecture(kind))
+        dry_run.check_architecture(order, of_image=of_image, of_type=_get_type_architecture(kind))
         dry_run.check_disk(order, image_gb=int(image.get("diskSizeGb", 0)))
         network = f"regions/{self._region}/subnetworks/{order.network}" if order.network else "global/networks/default"
         with dry_run.report_missing_field("Google", "network", order.network or "default"):
-            await self._api.json("GET", await self._url(network))
+            await self._api.json("GET", await self._make_project_url(network))
 
     async def delete(self, instance: Instance) -> None:
-        await self._api.json("DELETE", await self._url(f"zones/{instance.zone}/instances/{instance.name}"))
+        await self._api.json("DELETE", await self._make_project_url(f"zones/{instance.zone}/instances/{instance.name}"))
 
     async def start(self, instance: Instance) -> None:
-        await self._api.json("POST", await self._url(f"zones/{instance.zone}/instances/{instance.name}/start"))
+        await self._api.json(
+            "POST", await self._make_project_url(f"zones/{instance.zone}/instances/{instance.name}/start")
+        )
 
     async def stop(self, instance: Instance) -> None:
-        await self._api.json("POST", await self._url(f"zones/{instance.zone}/instances/{instance.name}/stop"))
+        await self._api.json(
+            "POST", await self._make_project_url(f"zones/{instance.zone}/instances/{instance.name}/stop")
+        )
 
     async def types(self) -> list[InstanceType]:
         """Return the machine types that are available in at least one zone of the region."""
         found = {}
-        for zone in await self._zones():
+        for zone in await self._list_zones():
             for page in await self._fetch_pages(f"zones/{zone}/machineTypes", {}):
                 for item in page.get("items", ()):
                     if _is_retired(item):
@@ -138,13 +146,13 @@ class Gcp:
                         name=item["name"],
                         cpu_cores=float(item["guestCpus"]),
                         memory_bytes=item["memoryMb"] << 20,
-                        architecture=_architecture(item),
+                        architecture=_get_type_architecture(item),
                     )
         return list(found.values())
 
     async def ssh_keys(self) -> list[SshKey]:
         """Return the project-wide SSH keys, which all of the project's machines accept."""
-        metadata = (await self._api.json("GET", await self._url(""))).get("commonInstanceMetadata", {})
+        metadata = (await self._api.json("GET", await self._make_project_url(""))).get("commonInstanceMetadata", {})
         keys = next((item["value"] for item in metadata.get("items", ()) if item["key"] == "ssh-keys"), "")
         return [SshKey(id=line.partition(":")[2], name=line.partition(":")[0]) for line in keys.splitlines() if line]
 
@@ -158,7 +166,7 @@ class Gcp:
 
     # -- requests
 
-    async def _url(self, path: str, project: str = "") -> str:
+    async def _make_project_url(self, path: str, project: str = "") -> str:
         base = (self._provider.endpoint or "https://compute.googleapis.com").rstrip("/")
         project = project or self._provider.project or await self._project()
         return f"{base}/compute/v1/projects/{project}/{path}".rstrip("/")
@@ -168,18 +176,18 @@ class Gcp:
         token = ""
         while True:
             params = {**asked, "maxResults": "500", **({"pageToken": token} if token else {})}
-            pages.append(await self._api.json("GET", await self._url(path, project), params=params))
+            pages.append(await self._api.json("GET", await self._make_project_url(path, project), params=params))
             token = pages[-1].get("nextPageToken", "")
             if not token:
                 return pages
 
-    async def _zones(self) -> list[str]:
-        region = await self._api.json("GET", await self._url(f"regions/{self._region}"))
-        return sorted(_last_segment(zone) for zone in region["zones"])
+    async def _list_zones(self) -> list[str]:
+        region = await self._api.json("GET", await self._make_project_url(f"regions/{self._region}"))
+        return sorted(_get_last_url_segment(zone) for zone in region["zones"])
 
     async def _await_operation(self, operation: Mapping[str, Any], zone: str) -> str:
         """Wait for a Google operation to finish. Return its errors, such as an exhausted quota, or "" on success."""
-        url = await self._url(f"zones/{zone}/operations/{operation['name']}")
+        url = await self._make_project_url(f"zones/{zone}/operations/{operation['name']}")
         deadline = trio.current_time() + _CREATE_TIMEOUT_S
         while operation["status"] != "DONE":
             if trio.current_time() > deadline:
@@ -194,13 +202,15 @@ class Gcp:
 
         Every retry of the same request gets the same zone. Raises CloudRefusal.
         """
-        zones = await self._zones()
+        zones = await self._list_zones()
         if order.zone and order.zone not in zones:
             raise CloudRefusal(f"zone: {self._region} has no {order.zone!r}; there are: {', '.join(zones)}")
         kinds = {}
         for zone in zones:
             try:
-                kind = await self._api.json("GET", await self._url(f"zones/{zone}/machineTypes/{order.instance_type}"))
+                kind = await self._api.json(
+                    "GET", await self._make_project_url(f"zones/{zone}/machineTypes/{order.instance_type}")
+                )
             except CloudMissing:
                 continue
             if not _is_retired(kind):
@@ -214,11 +224,11 @@ class Gcp:
         zone = order.zone or choices[UUID(order.operation).int % len(choices)]
         return zone, kinds[zone]
 
-    async def _find_debian(self, order: InstanceRequest, kind: Mapping[str, Any]) -> str:
+    async def _find_debian_image(self, order: InstanceRequest, kind: Mapping[str, Any]) -> str:
         """Return the path of the newest Debian image family for the machine type's architecture."""
         pages = await self._fetch_pages("global/images", {"filter": "deprecated.state != DEPRECATED"}, _DEBIAN_PROJECT)
         families = {item.get("family", "") for page in pages for item in page.get("items", ()) if not _is_retired(item)}
-        pattern = _FAMILIES[_architecture(kind)]
+        pattern = _FAMILIES[_get_type_architecture(kind)]
         family = images.choose_newest(families, pattern, provider="Google", instance_type=order.instance_type)
         return f"projects/{_DEBIAN_PROJECT}/global/images/family/{family}"
 
@@ -230,7 +240,7 @@ class Gcp:
                 )
         disk: dict[str, Any] = {
             "sourceImage": image,
-            "diskType": f"zones/{zone}/diskTypes/{_disk_type(order.instance_type)}",
+            "diskType": f"zones/{zone}/diskTypes/{_choose_boot_disk_type(order.instance_type)}",
         }
         if order.disk_size_gb:
             disk["diskSizeGb"] = str(order.disk_size_gb)
@@ -259,8 +269,8 @@ class Gcp:
             id=str(item["id"]),
             name=item["name"],
             region=self._region,
-            zone=_last_segment(item["zone"]),
-            instance_type=_last_segment(item["machineType"]),
+            zone=_get_last_url_segment(item["zone"]),
+            instance_type=_get_last_url_segment(item["machineType"]),
             public_ip=(interface.get("accessConfigs") or [{}])[0].get("natIP", ""),
             private_ip=interface.get("networkIP", ""),
             state=_STATES.get(item["status"], "unknown"),
@@ -271,7 +281,7 @@ class Gcp:
         )
 
 
-def _architecture(kind: Mapping[str, Any]) -> str:
+def _get_type_architecture(kind: Mapping[str, Any]) -> str:
     return _ARCHITECTURES.get(kind.get("architecture", ""), "amd64")
 
 
@@ -280,7 +290,7 @@ def _is_retired(item: Mapping[str, Any]) -> bool:
     return (item.get("deprecated") or {}).get("state") in ("OBSOLETE", "DELETED")
 
 
-def _disk_type(instance_type: str) -> str:
+def _choose_boot_disk_type(instance_type: str) -> str:
     """Choose the boot disk type.
 
     Google's default, a magnetic disk, is slow, and newer machine series reject it.
@@ -290,5 +300,5 @@ def _disk_type(instance_type: str) -> str:
     return "hyperdisk-balanced" if is_new else "pd-balanced"
 
 
-def _last_segment(url: str) -> str:
+def _get_last_url_segment(url: str) -> str:
     return url.rpartition("/")[2]

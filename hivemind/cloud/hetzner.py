@@ -25,8 +25,8 @@ from api.interfaces.cloud_instance import (
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import dry_run, images
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, after_acceptance
-from hivemind.cloud.requests import Fault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, treat_errors_as_uncertain
+from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
 
 _POLL_INTERVAL_S = 3.0
 _CREATE_TIMEOUT_S = 300.0
@@ -46,10 +46,10 @@ _THROTTLED = frozenset({"rate_limit_exceeded", "conflict", "locked"})
 """
 
 
-def parse_fault(answer: httpx2.Response) -> Fault:
+def parse_fault(answer: httpx2.Response) -> ProviderFault:
     error = parse_json_object(answer).get("error") or {}
     code = error.get("code", "")
-    return Fault(f"{error.get('message', answer.text)} ({code})", throttled=code in _THROTTLED)
+    return ProviderFault(f"{error.get('message', answer.text)} ({code})", throttled=code in _THROTTLED)
 
 
 class Hetzner:
@@ -70,7 +70,7 @@ class Hetzner:
 
     async def instances(self, operation: str = "") -> list[Instance]:
         asked = {"label_selector": f"{OPERATION_TAG}=={operation}"} if operation else {}
-        servers = [_parse_instance(server) for server in await self._fetch_all("servers", asked)]
+        servers = [_parse_instance(server) for server in await self._fetch_all_pages("servers", asked)]
         return [server for server in servers if server.region == self._region]
 
     async def create(self, order: InstanceRequest) -> Instance:
@@ -78,11 +78,11 @@ class Hetzner:
         if order.image.isdecimal():
             body["image"] = int(order.image)
         else:
-            body["image"] = (await self._find_image(order, await self._find_type(order)))["id"]
+            body["image"] = (await self._find_image(order, await self._find_server_type(order)))["id"]
         answer = await self._api.json("POST", f"{self._url}/servers", body=body, repeat=False)
         instance = _parse_instance(answer["server"])
         # The response is preliminary: creating the server, attaching the network and starting may each still fail.
-        with after_acceptance():
+        with treat_errors_as_uncertain():
             failure = await self._await_actions([answer["action"], *answer["next_actions"]])
         if failure:
             raise BrokenMachine(f"Hetzner: {failure}", instance)
@@ -90,13 +90,13 @@ class Hetzner:
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         self._make_create_body(order)
-        kind = await self._find_type(order)
+        kind = await self._find_server_type(order)
         dry_run.check(
             "Hetzner",
             self._region,
             order,
             disk_gb=kind["disk"],
-            here=self._is_offered(kind),
+            here=self._is_type_available(kind),
             ssh_keys={text for key in await self.ssh_keys() for text in (key.id, key.name)},
         )
         image = await self._find_image(order, kind)
@@ -120,7 +120,7 @@ class Hetzner:
 
     async def types(self) -> list[InstanceType]:
         currency = (await self._api.json("GET", f"{self._url}/pricing"))["pricing"]["currency"]
-        kinds = await self._fetch_all("server_types", {})
+        kinds = await self._fetch_all_pages("server_types", {})
         return [
             InstanceType(
                 name=kind["name"],
@@ -132,7 +132,7 @@ class Hetzner:
                 currency=currency,
             )
             for kind in kinds
-            if self._is_offered(kind)
+            if self._is_type_available(kind)
             for price in kind["prices"]
             if price["location"] == self._region
         ]
@@ -140,19 +140,19 @@ class Hetzner:
     async def ssh_keys(self) -> list[SshKey]:
         return [
             SshKey(id=str(key["id"]), name=key["name"], fingerprint=key["fingerprint"])
-            for key in await self._fetch_all("ssh_keys", {})
+            for key in await self._fetch_all_pages("ssh_keys", {})
         ]
 
     async def networks(self) -> list[CloudNetwork]:
         return [
             CloudNetwork(id=str(network["id"]), name=network["name"], range=network["ip_range"])
-            for network in await self._fetch_all("networks", {})
+            for network in await self._fetch_all_pages("networks", {})
         ]
 
     async def find_address(self, address: str) -> ProviderAddress:
         """Return the floating IP that contains `address`. An IPv6 floating IP is a whole /64 network."""
         wanted = ipaddress.ip_address(address)
-        for found in await self._fetch_all("floating_ips", {}):
+        for found in await self._fetch_all_pages("floating_ips", {}):
             if wanted in ipaddress.ip_network(found["ip"], strict=False):
                 if found["blocked"]:
                     raise CloudRefusal(f"Hetzner has blocked the floating IP {found['ip']}")
@@ -166,7 +166,7 @@ class Hetzner:
         raise CloudMissing(f"the project at Hetzner has no floating IP {address}; create one there first")
 
     async def list_hosts(self, address: ProviderAddress) -> list[Host]:
-        return [_make_host(server, address) for server in await self._fetch_all("servers", {})]
+        return [_make_host(server, address) for server in await self._fetch_all_pages("servers", {})]
 
     async def assign_address(self, address: ProviderAddress, host: Host) -> None:
         url = f"{self._url}/floating_ips/{address.id}/actions/assign"
@@ -174,7 +174,7 @@ class Hetzner:
         if failure := await self._await_actions([answer["action"]], within_s=_ASSIGN_TIMEOUT_S, look_s=1.0):
             raise CloudRefusal(f"Hetzner: {failure}")
 
-    async def _fetch_all(self, kind: str, asked: Mapping[str, str]) -> list[Any]:
+    async def _fetch_all_pages(self, kind: str, asked: Mapping[str, str]) -> list[Any]:
         found: list[Any] = []
         page: int | None = 1
         while page is not None:
@@ -205,7 +205,7 @@ class Hetzner:
                 return f"{action['command']} failed: {action['error']['message']} ({action['error']['code']})"
         return ""
 
-    def _is_offered(self, kind: Mapping[str, Any]) -> bool:
+    def _is_type_available(self, kind: Mapping[str, Any]) -> bool:
         """Return whether a server type is available in this location.
 
         The API also lists retired and sold-out types.
@@ -216,8 +216,8 @@ class Hetzner:
         end = (place.get("deprecation") or {}).get("unavailable_after")
         return end is None or datetime.fromisoformat(end) > datetime.now(UTC)
 
-    async def _find_type(self, order: InstanceRequest) -> Any:
-        kinds = await self._fetch_all("server_types", {"name": order.instance_type})
+    async def _find_server_type(self, order: InstanceRequest) -> Any:
+        kinds = await self._fetch_all_pages("server_types", {"name": order.instance_type})
         if not kinds:
             raise CloudRefusal(f"instance_type: Hetzner has no {order.instance_type!r}")
         return kinds[0]
@@ -232,11 +232,13 @@ class Hetzner:
                 return (await self._api.json("GET", f"{self._url}/images/{order.image}"))["image"]
         fitting = {"architecture": kind["architecture"]}
         if order.image:
-            named = await self._fetch_all("images", {**fitting, "name": order.image, "include_deprecated": "true"})
+            named = await self._fetch_all_pages(
+                "images", {**fitting, "name": order.image, "include_deprecated": "true"}
+            )
             if not named:
                 raise CloudRefusal(f"image: Hetzner has no {order.image!r} for {order.instance_type!r}")
             return named[0]
-        systems = await self._fetch_all("images", {**fitting, "type": "system", "status": "available"})
+        systems = await self._fetch_all_pages("images", {**fitting, "type": "system", "status": "available"})
         offered = {image["name"]: image for image in systems}
         return offered[
             images.choose_newest(offered, r"debian-(\d+)", provider="Hetzner", instance_type=order.instance_type)

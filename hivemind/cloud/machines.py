@@ -35,19 +35,19 @@ from consensus.model.operation import Step
 from consensus.queries.nodes import machine_progress
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.stacks.operations import describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_moves import list_mirrored
-from consensus.replica.background_proposals import try_command
+from consensus.queries.volumes.volume_moves import list_mirror_blockers
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud import failures
 from hivemind.cloud.driver import BrokenMachine, Driver, InstanceRequest
 from hivemind.cloud.pools.scale_down import describe_data_at_risk, describe_volumes_at_risk
-from hivemind.cloud.user_data import cloud_config, join_script
-from hivemind.orchestrator.leading import while_leading
+from hivemind.cloud.user_data import make_cloud_init_config, make_join_script
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 
 log = structlog.get_logger()
 
@@ -109,7 +109,7 @@ class CloudMachines:
         pace: MachineTimings | None = None,
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer)
+        self._try = partial(try_propose, proposer)
         self._raft = raft
         self._driver = driver
         self._token = token
@@ -122,7 +122,7 @@ class CloudMachines:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, self._lead)
+        await run_while_leader(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
         served: set[str] = set()
@@ -155,14 +155,14 @@ class CloudMachines:
 
     # -- one machine
 
-    def _row(self, operation: CloudMachine) -> CloudMachine | None:
+    def _get_current_record(self, operation: CloudMachine) -> CloudMachine | None:
         row = self._fsm.state.cloud_machines.get(operation.name)
         return row if row is not None and row.operation == operation.operation else None
 
     async def _supervise_machine(self, machine: CloudMachine, unsure: bool) -> None:
         # If the task restarts after an error, the create request may already have been sent.
         doubts = chain([unsure], repeat(True))
-        await keep_running(f"machine {machine.name}", lambda: self._serve(machine, next(doubts)))
+        await run_with_restarts(f"machine {machine.name}", lambda: self._serve(machine, next(doubts)))
 
     async def _serve(self, first: CloudMachine, unsure: bool) -> None:
         """Drive one machine through its phases until its record is removed.
@@ -173,7 +173,7 @@ class CloudMachines:
         if unsure:
             task.doubt(self._pace.settle_s)
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
-        while (row := self._row(first)) is not None:
+        while (row := self._get_current_record(first)) is not None:
             try:
                 wait_s = await self._step(row, task)
                 pauses.reset()
@@ -189,7 +189,7 @@ class CloudMachines:
             except _Retry:
                 wait_s = pauses.next_s()
             with trio.move_on_after(wait_s):
-                while _select_inputs(self._row(first)) == _select_inputs(row):
+                while _select_step_inputs(self._get_current_record(first)) == _select_step_inputs(row):
                     await self._changed.wait()
 
     async def _step(self, row: CloudMachine, task: _MachineTracker) -> float:
@@ -214,7 +214,7 @@ class CloudMachines:
     async def _create(self, row: CloudMachine, task: _MachineTracker) -> None:
         driver, provider = await self._get_driver(row)
         if driver is None:
-            await self._report(row, MachinePhase.FAILED, message=provider)
+            await self._record_phase(row, MachinePhase.FAILED, message=provider)
             return
         was_unsure = task.unsure
         try:
@@ -233,17 +233,17 @@ class CloudMachines:
         except BrokenMachine as error:
             log.warning("cloud_machine_broken", machine=row.name, reason=str(error))
             await self._record(DeleteCloudMachine(name=row.name, reason=str(error), failed=True))
-            await self._report(row, MachinePhase.DELETING, error.instance)
+            await self._record_phase(row, MachinePhase.DELETING, error.instance)
             return
         except CloudRefusal as error:
             if was_unsure and (found := await self._find(row, driver, task)) is not None:
-                await self._report(row, MachinePhase.CREATED, found)
+                await self._record_phase(row, MachinePhase.CREATED, found)
                 return
             task.unsure = False
             log.warning("cloud_machine_refused", machine=row.name, reason=str(error))
-            await self._report(row, MachinePhase.FAILED, message=str(error))
+            await self._record_phase(row, MachinePhase.FAILED, message=str(error))
             return
-        await self._report(row, MachinePhase.CREATED, found)
+        await self._record_phase(row, MachinePhase.CREATED, found)
         log.info("cloud_machine_created", machine=row.name, instance=found.id)
 
     async def _check_joined(self, row: CloudMachine, task: _MachineTracker) -> float:
@@ -256,11 +256,11 @@ class CloudMachines:
             return left_s
         try:
             instance = await self._find(row, await self._require_driver(row), task)
-            cause = failures.explain_missing_node(row, row.joining, instance)
+            cause = failures.explain_failed_join(row, row.joining, instance)
         except CloudError as error:
             cause = f"{row.message or 'it has not reported to any node'}, and its state is unknown: {error}"
         # The machine may have joined, or been deleted, during the provider call.
-        if _select_inputs(self._row(row)) == _select_inputs(row):
+        if _select_step_inputs(self._get_current_record(row)) == _select_step_inputs(row):
             minutes = round((row.joining.until_s - row.created_at_s) / 60)
             reason = f"the machine did not join within {minutes} min: {cause}"
             await self._record(DeleteCloudMachine(name=row.name, reason=reason, failed=True))
@@ -269,7 +269,7 @@ class CloudMachines:
     async def _delete(self, row: CloudMachine, task: _MachineTracker) -> float:
         state = self._fsm.state
         node = state.nodes.get(row.node_id)
-        if not row.force and await self._has_to_leave(row, node):
+        if not row.force and await self._advance_node_departure(row, node):
             return self._pace.look_s
         driver = await self._require_driver(row)
         instance = await self._find(row, driver, task)
@@ -286,13 +286,13 @@ class CloudMachines:
             # A deletion may still fail, and the machine is billed until it is gone.
             return self._pace.look_s
         if row.failed:
-            await self._report(row, MachinePhase.FAILED, message=row.describe_failure())
+            await self._record_phase(row, MachinePhase.FAILED, message=row.describe_failure())
         else:
             await self._record(ForgetCloudMachine(name=row.name, operation=row.operation))
         log.info("cloud_machine_deleted", machine=row.name)
         return 0.0
 
-    async def _has_to_leave(self, row: CloudMachine, node: Node | None) -> bool:
+    async def _advance_node_departure(self, row: CloudMachine, node: Node | None) -> bool:
         """Advance the drain and departure of the machine's node, and return whether the deletion must still wait.
 
         It waits while the cluster needs the node's containers, data, images or Raft vote. A lost node is not waited
@@ -307,22 +307,22 @@ class CloudMachines:
             # Wait until the node is no longer a Raft voter.
             return row.node_id in self._raft.voters
         progress = measure_drain_progress(state, node)
-        if progress is None and node.holds_tasks:
+        if progress is None and node.has_live_tasks:
             await self._record(SetMaintenance(node_id=node.id, enable=True, drain=True))
             return True
-        if progress is not None and progress.remaining and node.holds_tasks:
+        if progress is not None and progress.remaining and node.has_live_tasks:
             first, count = progress.remaining[0], sum(bool(each.task_id) for each in progress.remaining)
             await self._record_wait_reason(
                 row, f"containers left: {count} ({first.app}: {first.message})" if count else first.message
             )
             return True
-        if not node.holds_tasks:
+        if not node.has_live_tasks:
             _refuse_data_loss(describe_data_at_risk(state, node.id))
             return False
         for claim in list_node_conflicts(state, Step.LEAVE, node.id):
             await self._record_wait_reason(row, describe_wait(claim))
             return True
-        for hold in list_mirrored(state, node.id):
+        for hold in list_mirror_blockers(state, node.id):
             await self._record_wait_reason(row, hold.message)
             return True
         # Check only volumes here, because the node hands over its images while it leaves. Images that no other node
@@ -381,7 +381,7 @@ class CloudMachines:
 
     # -- proposals
 
-    async def _report(
+    async def _record_phase(
         self, row: CloudMachine, phase: MachinePhase, instance: Instance | None = None, *, message: str = ""
     ) -> None:
         await self._record(
@@ -439,7 +439,7 @@ def _refuse_data_loss(data: str) -> None:
         raise CloudRefusal(f"{data}: move or delete that, or delete the machine by force")
 
 
-def _select_inputs(row: CloudMachine | None) -> tuple[object, ...] | None:
+def _select_step_inputs(row: CloudMachine | None) -> tuple[object, ...] | None:
     """Return the fields of a machine's record that determine its next step."""
     return None if row is None else (row.phase, row.force, row.node_id)
 
@@ -452,7 +452,7 @@ def make_instance_request(row: CloudMachine, provider: CloudProvider, cluster: s
     """Build the create request for a machine, including the boot script with which it joins the cluster."""
     script = ""
     if row.joining is not None:
-        script = join_script(
+        script = make_join_script(
             token=token,
             servers=row.joining.servers,
             members=row.joining.members,
@@ -473,5 +473,5 @@ def make_instance_request(row: CloudMachine, provider: CloudProvider, cluster: s
         role=provider.role,
         tags=spec.tags,
         script=script,
-        user_data=cloud_config(script) if script else "",
+        user_data=make_cloud_init_config(script) if script else "",
     )

@@ -78,7 +78,7 @@ class PriceList:
             self._next_s = float("inf")
             self._begun_s = trio.current_time()
             self._done = trio.Event()
-            self._start(self._renew)
+            self._start(self._fetch_and_cache)
 
     async def wait(self, patience_s: float) -> None:
         """If no prices are cached yet, wait for the fetch, until at most `patience_s` after it started."""
@@ -96,7 +96,7 @@ class PriceList:
         ]
         return OfferedTypes(priced, price_problem="" if self._prices else self._problem)
 
-    async def _renew(self) -> None:
+    async def _fetch_and_cache(self) -> None:
         try:
             found = await await_provider_response(self._provider, self._fetch(), within_s=FETCH_TIMEOUT_S)
             if not found:

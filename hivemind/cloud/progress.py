@@ -55,7 +55,7 @@ def report(server: str, token: str, stage: str, text: str = "") -> tuple[str, st
         connection.close()
 
 
-def choose_address(*, own: str, seen: str, default: str) -> str:
+def choose_advertise_address(*, own: str, seen: str, default: str) -> str:
     """Return the address at which the cluster can reach this machine, or "" if the daemon's default is right.
 
     Args:
@@ -85,7 +85,7 @@ def main(server: str, stage: str, log: str = "") -> None:
     except (OSError, http.client.HTTPException) as error:
         sys.exit(f"{server} does not respond: {error}")
     if stage == "started":
-        print(choose_address(own=own, seen=seen, default=_find_default_address()))
+        print(choose_advertise_address(own=own, seen=seen, default=_find_default_address()))
 
 
 if __name__ == "__main__":

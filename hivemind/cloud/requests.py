@@ -25,7 +25,7 @@ Authorise = Callable[[httpx2.Request], Awaitable[None]]
 """Adds the credentials to a request. Raises CloudError."""
 
 
-class Fault(msgspec.Struct, frozen=True):
+class ProviderFault(msgspec.Struct, frozen=True):
     """A provider's error response, parsed and classified.
 
     Attributes:
@@ -53,7 +53,7 @@ class ProviderHttpClient:
         name: str,
         client: httpx2.AsyncClient,
         authorise: Authorise,
-        fault: Callable[[httpx2.Response], Fault],
+        fault: Callable[[httpx2.Response], ProviderFault],
         *,
         rng: random.Random,
     ) -> None:

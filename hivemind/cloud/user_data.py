@@ -49,7 +49,7 @@ exit 1
 """
 
 
-def join_script(*, token: str, servers: tuple[str, ...], members: tuple[str, ...], within_s: float) -> str:
+def make_join_script(*, token: str, servers: tuple[str, ...], members: tuple[str, ...], within_s: float) -> str:
     """Return the shell script with which a new cloud machine installs Hivemind and joins the cluster.
 
     Args:
@@ -74,7 +74,7 @@ def _read_progress_module() -> str:
     return files(__package__).joinpath("progress.py").read_text()
 
 
-def cloud_config(content: str) -> str:
+def make_cloud_init_config(content: str) -> str:
     """Return cloud-init user data that runs the script `content` once.
 
     It is written as JSON, which is valid YAML.

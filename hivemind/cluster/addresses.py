@@ -32,11 +32,11 @@ class AddressBook:
         """Start resolving addresses from `members`, the live view of the gossip membership."""
         self._members = members
 
-    def suggest(self, node_id: str, address: Address) -> None:
-        """Use `address` for the node until `withdraw` is called, unless gossip has a live address for it."""
+    def set_override(self, node_id: str, address: Address) -> None:
+        """Use `address` for the node until `clear_override` is called, unless gossip has a live address for it."""
         self._suggested[node_id] = address
 
-    def withdraw(self, node_id: str) -> None:
+    def clear_override(self, node_id: str) -> None:
         self._suggested.pop(node_id, None)
 
     def find_stored(self, node_id: str) -> Address | None:

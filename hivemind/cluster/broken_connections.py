@@ -78,16 +78,16 @@ class ConnectionResetter:
     async def run(self) -> None:
         """Run until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow_writers, nursery)
-            nursery.start_soon(self._follow_addresses, nursery)
+            nursery.start_soon(self._watch_failovers, nursery)
+            nursery.start_soon(self._watch_container_restarts, nursery)
             before: frozenset[str] = frozenset()
             while True:
                 off = self._machines.off
                 for node_id in off - before:
-                    nursery.start_soon(self._reset_machine, node_id)
+                    nursery.start_soon(self._reset_node_connections, node_id)
                 await self._machines.wait_changed(before := off)
 
-    async def _reset_machine(self, node_id: str) -> None:
+    async def _reset_node_connections(self, node_id: str) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
             node = self._fsm.state.nodes.get(node_id)
@@ -95,7 +95,7 @@ class ConnectionResetter:
                 return
             await _try_reset(self._reset, node_id, [node.subnet, node.subnet6], tuple)
 
-    async def _follow_writers(self, nursery: trio.Nursery) -> None:
+    async def _watch_failovers(self, nursery: trio.Nursery) -> None:
         """Reset the connections to the old writer's containers after each volume failover.
 
         This includes each group's most recent failover, which may have happened while this daemon was down.
@@ -105,46 +105,48 @@ class ConnectionResetter:
         known: set[_FencedWriter] = set()
         while True:
             inputs = self._fsm.state.select("volume_groups", *(["tasks"] if self._fsm.state.volume_groups else []))
-            present = {each for group in self._fsm.state.volume_groups.values() for each in self._list_cut_off(group)}
+            present = {
+                each for group in self._fsm.state.volume_groups.values() for each in self._list_fenced_writers(group)
+            }
             for each in present - known:
-                nursery.start_soon(self._reset_writer, each)
+                nursery.start_soon(self._reset_writer_connections, each)
             known = present
             await self._fsm.wait_for_change(**inputs)
             await trio.sleep(_POLL_S)
 
-    def _list_cut_off(self, group: VolumeGroup) -> Iterator[_FencedWriter]:
+    def _list_fenced_writers(self, group: VolumeGroup) -> Iterator[_FencedWriter]:
         if group.failover is not None and group.fence == "armed":
             addresses = list_writer_addresses(self._fsm.state, group)
             yield _FencedWriter(group.writer, addresses, group.failover.since_s, is_replaced=False)
         if group.promotion is not None and group.former_addresses:
             yield _FencedWriter(group.promotion.former, group.former_addresses, group.promotion.at_s, is_replaced=True)
 
-    async def _reset_writer(self, cut_off: _FencedWriter) -> None:
+    async def _reset_writer_connections(self, cut_off: _FencedWriter) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
             state = self._fsm.state
-            if not any(cut_off in self._list_cut_off(group) for group in state.volume_groups.values()):
+            if not any(cut_off in self._list_fenced_writers(group) for group in state.volume_groups.values()):
                 return
             spared = partial(_list_used_addresses, self._fsm) if cut_off.is_replaced else tuple
             await _try_reset(self._reset, cut_off.node_id, cut_off.addresses, spared)
 
-    async def _follow_addresses(self, nursery: trio.Nursery) -> None:
+    async def _watch_container_restarts(self, nursery: trio.Nursery) -> None:
         """Reset the connections to containers that restarted or changed their address while their task was running.
 
         A stopping engine may kill the container that holds a network namespace before the app has closed its sockets.
         """
         await self._caught_up()
         before = self._fsm.state
-        nursery.start_soon(self._reset_missed)
+        nursery.start_soon(self._reset_stale_at_startup)
         while True:
             await self._fsm.wait_for_change(tasks=before.tasks)
             await trio.sleep(_POLL_S)
             after = self._fsm.state
-            for node_id, addresses in _map_interrupted(before, after).items():
-                nursery.start_soon(self._reset_addresses, node_id, addresses)
+            for node_id, addresses in _map_restarted_addresses(before, after).items():
+                nursery.start_soon(self._reset_connections_to, node_id, addresses)
             before = after
 
-    async def _reset_missed(self) -> None:
+    async def _reset_stale_at_startup(self) -> None:
         """Reset the connections to containers that disappeared from other nodes while this daemon was down."""
         for pause_s in _PAUSES_AT_START_S:
             await trio.sleep(pause_s)
@@ -158,13 +160,13 @@ class ConnectionResetter:
             of_nodes += [gateway6(node.subnet6) for node in ready if node.subnet6]
             await _try_reset(self._reset, "any", subnets, partial(_list_used_addresses, self._fsm, of_nodes))
 
-    async def _reset_addresses(self, node_id: str, addresses: Collection[str]) -> None:
+    async def _reset_connections_to(self, node_id: str, addresses: Collection[str]) -> None:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
             await _try_reset(self._reset, node_id, addresses, partial(_list_used_addresses, self._fsm))
 
 
-async def reset_replaced_writers(fsm: StateMachine, node_id: str, reset: Reset) -> None:
+async def reset_old_writer_connections(fsm: StateMachine, node_id: str, reset: Reset) -> None:
     """Make one attempt to reset the connections to containers that volume failovers left behind on a node."""
     groups = (each for each in fsm.state.volume_groups.values() if each.promotion and each.promotion.former == node_id)
     if addresses := [address for group in groups for address in group.former_addresses]:
@@ -181,7 +183,7 @@ async def _try_reset(reset: Reset, node_id: str, subnets: Collection[str | None]
             log.info("connections_reset", node=node_id, count=count)
 
 
-def _map_interrupted(before: State, after: State) -> dict[str, list[str]]:
+def _map_restarted_addresses(before: State, after: State) -> dict[str, list[str]]:
     """Return the old addresses, by node, of containers that stopped or started while their task stayed running.
 
     A start also counts, because the loss of the network namespace may go unnoticed and the container may get the same

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from consensus.clock import SETTLED_S, Clock, Reading
 from consensus.log.features import COMPARED_AGES
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.quantity import duration_text
+from consensus.model.quantity import format_duration
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.node.time_service import is_synchronised
@@ -63,7 +63,7 @@ class ClockWatch:
         """Run until cancelled."""
         async with trio.open_nursery() as nursery:
             # In a separate task, because a proposal may wait a long time for a leader.
-            nursery.start_soon(self._keep_alert)
+            nursery.start_soon(self._maintain_clock_alert)
             began_s = compared_s = trio.current_time()
             while True:
                 await trio.sleep(FAST_POLL_S)
@@ -77,7 +77,7 @@ class ClockWatch:
         """Compare the clock with other nodes' clocks once. Takes at most two seconds."""
         if not self._was_synchronised and is_synchronised():
             self._was_synchronised = True
-            self._clock.follow_machine()
+            self._clock.adopt_system_time()
         peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MAX_PEERS]
         # Ask a single peer first, so that hundreds of nodes do not connect to all voters twice a minute.
         if self._clock.is_confirmed and any(map(self._clock.confirm, await self._ask(peers[:1]))):
@@ -110,7 +110,7 @@ class ClockWatch:
             for age_s, each in ages
         ]
 
-    async def _keep_alert(self) -> None:
+    async def _maintain_clock_alert(self) -> None:
         logged = False
         while True:
             await trio.sleep(FAST_POLL_S)
@@ -119,22 +119,22 @@ class ClockWatch:
                 logged = not logged
                 log.warning("clock_wrong" if logged else "clock_right_again", ahead_s=round(error_s))
             if state.feature_level >= COMPARED_AGES and self._node_id in state.nodes:
-                problem = describe_error(self._node_id, self._clock.read()) if error_s else None
+                problem = describe_clock_error(self._node_id, self._clock.read()) if error_s else None
                 alert = reconcile_alert(
                     state, AlertKind.CLOCK_WRONG, self._node_id, problem, self._clock.now_s(), refresh=False
                 )
-                await try_commands(self._proposer, alert)
+                await try_propose_all(self._proposer, alert)
 
 
-def describe_error(node_id: str, reading: Reading) -> Problem:
+def describe_clock_error(node_id: str, reading: Reading) -> Problem:
     """Return the alert for a system clock that is so wrong that the daemon does not follow it."""
     error_s = reading.machine_s - reading.agreed_s
     way = "ahead" if error_s > 0 else "behind"
     headline = f"the clock of node {node_id} is {way}"
     source = "the time of the other nodes" if reading.is_confirmed else "its previous time, or another node's"
     message = (
-        f"{headline} by {duration_text(abs(error_s))}: its daemon uses {source}, but its containers do not. Set the"
+        f"{headline} by {format_duration(abs(error_s))}: its daemon uses {source}, but its containers do not. Set the"
         " clock, and enable time synchronization there, for example with `timedatectl set-ntp true`. If you have just"
-        f" corrected all clocks, the daemons follow them within {duration_text(SETTLED_S)}"
+        f" corrected all clocks, the daemons follow them within {format_duration(SETTLED_S)}"
     )
     return Problem(Severity.WARNING, f"node/{node_id}", message, headline)

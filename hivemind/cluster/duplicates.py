@@ -19,7 +19,7 @@ from consensus import clock
 from consensus.log.errors import Unavailable
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import RETRY_S, try_commands
+from consensus.replica.background_proposals import RETRY_S, try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import gossip_meta
@@ -40,7 +40,7 @@ _PROBE_BACKOFF_S = 10.0
 """How long an address that did not respond is exempt from further probes."""
 
 
-class _Probe(Struct, frozen=True):
+class _ProbeResult(Struct, frozen=True):
     """The cached result of a probe that found no second daemon.
 
     `boot_id` is the boot ID claimed in the handshake. `is_same` says whether that same daemon responded at the probed
@@ -84,7 +84,7 @@ class DuplicateGuard:
         self._members = members
         self._fsm = fsm
         self._proposer = proposer
-        self._probes: dict[tuple[str, Address], _Probe] = {}
+        self._probes: dict[tuple[str, Address], _ProbeResult] = {}
         self._unreported: dict[str, str] = {}
         self._found = trio.Event()
         channel.serve(SERVICE, self._serve)
@@ -95,7 +95,7 @@ class DuplicateGuard:
 
     async def check(self, node_id: str, claim: Claim, source: str) -> Refused | None:
         """Check a handshake from the IP address `source`. Return the rejection, or None to accept it."""
-        others = self._list_other_runs(node_id, claim)
+        others = self._list_other_boot_addresses(node_id, claim)
         for address in others:
             if await self._has_other_daemon(node_id, address, claim):
                 # A clone whose settings have a fixed `advertise` claims the address of its original.
@@ -125,7 +125,7 @@ class DuplicateGuard:
             return node is None or node.boot_id != claim.boot_id
         return False
 
-    def _list_other_runs(self, node_id: str, claim: Claim) -> list[Address]:
+    def _list_other_boot_addresses(self, node_id: str, claim: Claim) -> list[Address]:
         """Return the addresses at which gossip or the replicated state lists the node with a different boot ID."""
         runs: list[tuple[Address | None, str]] = []
         if (member := self._members.get(node_id)) is not None and member.is_live:
@@ -147,10 +147,10 @@ class DuplicateGuard:
             # An older version lacks the service, and sends no claims either.
             if isinstance(error, PeerRefusal) and error.code == "unknown_service":
                 return True
-            self._probes[node_id, address] = _Probe(claim.boot_id, False, trio.current_time() + _PROBE_BACKOFF_S)
+            self._probes[node_id, address] = _ProbeResult(claim.boot_id, False, trio.current_time() + _PROBE_BACKOFF_S)
             return False
         if boot_id == claim.boot_id:
-            self._probes[node_id, address] = _Probe(claim.boot_id, True, math.inf)
+            self._probes[node_id, address] = _ProbeResult(claim.boot_id, True, math.inf)
         return bool(boot_id != claim.boot_id)
 
     def _on_duplicate(self, node_id: str, fact: str) -> None:
@@ -173,9 +173,9 @@ class DuplicateGuard:
         kind = AlertKind.NODE_CLONED
         message = (
             f"{fact}. The second one was rejected. Shut it down or empty its data directory, and run `hivemind alert"
-            f" ack {kind.id_of(node_id)}`. To keep it instead, see `hivemind help recovery`"
+            f" ack {kind.get_lifecycle_id(node_id)}`. To keep it instead, see `hivemind help recovery`"
         )
         problem = Problem(Severity.WARNING, f"node/{node_id}", message)
-        return await try_commands(
+        return await try_propose_all(
             self._proposer, reconcile_alert(self._fsm.state, kind, node_id, problem, clock.now_s())
         )

@@ -31,16 +31,16 @@ A planned leadership transfer finishes within this time. After an unplanned chan
 """
 
 
-class _Calls(Protocol):
+class _PeerCaller(Protocol):
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any: ...
 
 
-class _Request(Struct, frozen=True):
+class _ProposalRequest(Struct, frozen=True):
     pieces: list[bytes]
     timeout_s: float
 
 
-class _Failure(Struct, frozen=True):
+class _ProposalFailure(Struct, frozen=True):
     """The reason why an entry of a batch was not committed. If `ambiguous` is set, it may still be committed."""
 
     message: str
@@ -59,7 +59,7 @@ class _Batch:
         self.leader_id = leader_id
         self.entries = [entry]
         self.deadline_s = deadline_s
-        self.failures: list[_Failure | None] | None = None
+        self.failures: list[_ProposalFailure | None] | None = None
         self.over = trio.Event()
         self._bytes = len(entry)
 
@@ -77,16 +77,16 @@ class _Batch:
         return True
 
 
-def _describe_call_error(error: PeerError) -> _Failure:
+def _describe_call_error(error: PeerError) -> _ProposalFailure:
     if isinstance(error, PeerRefusal):
-        return _Failure(error.message, ambiguous=error.code != "not_leader")
-    return _Failure(str(error), ambiguous=getattr(error, "ambiguous", True))
+        return _ProposalFailure(error.message, ambiguous=error.code != "not_leader")
+    return _ProposalFailure(str(error), ambiguous=getattr(error, "ambiguous", True))
 
 
-def _read_request(body: Any) -> _Request:
+def _read_request(body: Any) -> _ProposalRequest:
     """Parse and validate a proposal request. Raises `PeerRefusal` if it is invalid."""
     try:
-        asked = msgspec.convert(body, _Request)
+        asked = msgspec.convert(body, _ProposalRequest)
     except msgspec.ValidationError as error:
         raise PeerRefusal("not_leader", f"not a proposal: {error}") from error
     if len(asked.pieces) > MAX_CHUNKS or any(len(piece) > MAX_ENTRY_BYTES for piece in asked.pieces):
@@ -97,7 +97,7 @@ def _read_request(body: Any) -> _Request:
 class ProposalForwarder:
     """Gets an entry's chunks committed: locally if this node is the leader, and otherwise through the leader."""
 
-    def __init__(self, raft: RaftNode, calls: _Calls) -> None:
+    def __init__(self, raft: RaftNode, calls: _PeerCaller) -> None:
         self._raft = raft
         self._calls = calls
         self._gathering: _Batch | None = None
@@ -118,15 +118,15 @@ class ProposalForwarder:
                     # Without a leader this fails, and the error says whether this node's full disk is the cause.
                     await self._propose(pieces, timeout_s)
                 elif len(pieces) > 1 or not await self._send_in_batch(seen.leader_id, pieces[0], deadline_s):
-                    await self._send_alone(seen.leader_id, pieces, deadline_s)
+                    await self._send_unbatched(seen.leader_id, pieces, deadline_s)
             except NotAccepted as error:
-                if error.ambiguous or not await self._leader_changes(seen, deadline_s):
+                if error.ambiguous or not await self._wait_for_leader_change(seen, deadline_s):
                     raise
                 timeout_s = max(0.0, deadline_s - trio.current_time())
             else:
                 return
 
-    async def _send_alone(self, leader_id: str, pieces: list[bytes], deadline_s: float) -> None:
+    async def _send_unbatched(self, leader_id: str, pieces: list[bytes], deadline_s: float) -> None:
         try:
             await self._call(leader_id, SERVICE, pieces, deadline_s)
         except PeerError as error:
@@ -145,7 +145,7 @@ class ProposalForwarder:
         else:
             batch, number = _Batch(leader_id, entry, deadline_s), 0
             try:
-                await self._gather(batch)
+                await self._collect_batch_entries(batch)
                 if len(batch.entries) > 1:
                     await self._send_batch(batch)
             finally:
@@ -156,7 +156,7 @@ class ProposalForwarder:
             raise NotAccepted(failure.message, ambiguous=failure.ambiguous)
         return True
 
-    async def _gather(self, batch: _Batch) -> None:
+    async def _collect_batch_entries(self, batch: _Batch) -> None:
         self._gathering = batch
         try:
             await trio.lowlevel.checkpoint()
@@ -168,15 +168,17 @@ class ProposalForwarder:
         count = len(batch.entries)
         # The default result, if this task is cancelled or the response has the wrong length. The other tasks then
         # retry.
-        batch.failures = [_Failure(f"no response from {batch.leader_id}", ambiguous=True)] * count
+        batch.failures = [_ProposalFailure(f"no response from {batch.leader_id}", ambiguous=True)] * count
         try:
             answer = await self._call(batch.leader_id, BATCH_SERVICE, batch.entries, batch.deadline_s)
-            failures = msgspec.convert(answer, list[_Failure | None])
+            failures = msgspec.convert(answer, list[_ProposalFailure | None])
         except PeerError as error:
             is_older = isinstance(error, PeerRefusal) and error.code == "unknown_service"
             batch.failures = None if is_older else [_describe_call_error(error)] * count
         except msgspec.ValidationError as error:
-            batch.failures = [_Failure(f"invalid response from {batch.leader_id}: {error}", ambiguous=True)] * count
+            batch.failures = [
+                _ProposalFailure(f"invalid response from {batch.leader_id}: {error}", ambiguous=True)
+            ] * count
         else:
             if len(failures) == count:
                 batch.failures = failures
@@ -186,14 +188,14 @@ class ProposalForwarder:
         body = {"pieces": pieces, "timeout_s": timeout_s}
         return await self._calls.call(leader_id, service, body, timeout_s=timeout_s)
 
-    async def _leader_changes(self, seen: Leadership, deadline_s: float) -> bool:
+    async def _wait_for_leader_change(self, seen: Leadership, deadline_s: float) -> bool:
         """Wait until the leader differs from `seen.leader_id`, and return whether it changed.
 
         Waits for at most `LEADER_CHANGE_WAIT_S`.
         """
         with trio.move_on_at(min(deadline_s, trio.current_time() + LEADER_CHANGE_WAIT_S)):
             while self._raft.leadership.leader_id == seen.leader_id:
-                await self._raft.wait_leadership(self._raft.leadership)
+                await self._raft.wait_leadership_change(self._raft.leadership)
             return True
         return False
 
@@ -220,7 +222,7 @@ class ProposalForwarder:
         return {}
 
     async def serve_batch(self, peer: str, body: Any) -> Any:
-        """Handle a batch of forwarded entries, and return a `_Failure` or None for each.
+        """Handle a batch of forwarded entries, and return a `_ProposalFailure` or None for each.
 
         Each item of the request is a whole entry. Registered as `BATCH_SERVICE`.
 
@@ -229,12 +231,14 @@ class ProposalForwarder:
         """
         asked = _read_request(body)
         try:
-            outcomes = await self._raft.propose_each(asked.pieces, timeout_s=asked.timeout_s)
+            outcomes = await self._raft.propose_batch(asked.pieces, timeout_s=asked.timeout_s)
         except RaftError as error:
             raise PeerRefusal("not_leader", str(error)) from error
         self._raft.send_commit(peer)
         failures = [
-            _Failure(str(outcome), isinstance(outcome, OutcomeUnknown)) if isinstance(outcome, RaftError) else None
+            _ProposalFailure(str(outcome), isinstance(outcome, OutcomeUnknown))
+            if isinstance(outcome, RaftError)
+            else None
             for outcome in outcomes
         ]
         return msgspec.to_builtins(failures)

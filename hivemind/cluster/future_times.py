@@ -17,14 +17,19 @@ from consensus.clock import Clock
 from consensus.commands import RewindTimes, RewindWaits
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.quantity import duration_text
+from consensus.model.quantity import format_duration
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.future_times import AHEAD_S, find_future_s, list_future_s, restart_waits
-from consensus.replica.background_proposals import try_command
+from consensus.queries.future_times import (
+    AHEAD_S,
+    find_future_timestamps,
+    list_row_future_timestamps,
+    reset_future_waits,
+)
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from consensus.store.timestamps import list_rows
+from consensus.store.timestamps import list_rows_with_timestamps
 
 log = structlog.get_logger()
 
@@ -47,37 +52,45 @@ async def watch_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer
         if not leads() or fsm.state.feature_level < COMMANDS_SINCE[RewindTimes]:
             due_s = -math.inf
         elif (trio.current_time() >= due_s or basis != searched) and clock.is_trusted:
-            due_s, searched = trio.current_time() + await _search(clock, fsm, proposer), basis
+            due_s, searched = trio.current_time() + await _scan_future_times(clock, fsm, proposer), basis
 
 
-async def _search(clock: Clock, fsm: StateMachine, proposer: Proposer) -> float:
+async def _scan_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer) -> float:
     """Restart future-dated timers and update the alert. Return the seconds until the next scan."""
     # In a thread, because a new leader must not miss heartbeats while it inspects the row types for the first time.
-    if (rewind := await trio.to_thread.run_sync(_plan_rewind, fsm.state, clock.now_s())) is not None:
+    if (rewind := await trio.to_thread.run_sync(_plan_timer_restart, fsm.state, clock.now_s())) is not None:
         log.warning("future_times_found", action="restarting waits")
-        if not (await try_command(proposer, rewind)).is_answered:
+        if not (await try_propose(proposer, rewind)).is_answered:
             return 0.0
     now_s = clock.now_s()
-    future_s = await trio.to_thread.run_sync(find_future_s, fsm.state, now_s)
-    problem = _describe(max(future_s) - now_s) if future_s else None
+    future_s = await trio.to_thread.run_sync(find_future_timestamps, fsm.state, now_s)
+    problem = _describe_future_times(max(future_s) - now_s) if future_s else None
     for command in reconcile_alert(fsm.state, AlertKind.FUTURE_TIMESTAMPS, "", problem, now_s, refresh=False):
-        if not (await try_command(proposer, command)).is_answered:
+        if not (await try_propose(proposer, command)).is_answered:
             return 0.0
     return ALERT_SEARCH_S if future_s else SEARCH_S
 
 
-def _plan_rewind(state: State, now_s: float) -> RewindWaits | RewindTimes | None:
+def _plan_timer_restart(state: State, now_s: float) -> RewindWaits | RewindTimes | None:
     """Return the command that restarts future-dated timers, or None if there are none. Reads all rows."""
     if state.feature_level < COMMANDS_SINCE[RewindWaits]:
         older = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s, only_waits=True)
-        return older if any(list_future_s(row, older) for _, row in list_rows(state)) else None
+        return (
+            older
+            if any(list_row_future_timestamps(row, older) for _, row in list_rows_with_timestamps(state))
+            else None
+        )
     command = RewindWaits(after_s=now_s + AHEAD_S, to_s=now_s)
-    return command if any(restart_waits(row, command) is not row for _, row in list_rows(state)) else None
+    return (
+        command
+        if any(reset_future_waits(row, command) is not row for _, row in list_rows_with_timestamps(state))
+        else None
+    )
 
 
-def _describe(ahead_s: float) -> Problem:
+def _describe_future_times(ahead_s: float) -> Problem:
     message = (
-        f"stored timestamps were found up to {duration_text(ahead_s)} in the future, which delays expiries and some"
+        f"stored timestamps were found up to {format_duration(ahead_s)} in the future, which delays expiries and some"
         " timeouts. If the clocks are behind, set them. If they are right now, run `hivemind cluster"
         " correct-timestamps`"
     )

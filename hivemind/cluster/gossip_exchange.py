@@ -20,7 +20,7 @@ class GossipExchange:
 
         Raises `PeerError` if the call fails, and `ValueError` if the response is not bytes.
         """
-        answer = await self._channel.call(name, _service(kind), payload, timeout_s=timeout_s)
+        answer = await self._channel.call(name, _make_service_name(kind), payload, timeout_s=timeout_s)
         if not isinstance(answer, bytes):
             raise ValueError(f"{name} responded to {kind} with {type(answer).__name__}")
         return answer
@@ -33,8 +33,8 @@ def serve_exchanges(channel: PeerChannel, membership: Membership) -> None:
         return await membership.serve_exchange(peer, kind, payload)
 
     for kind in EXCHANGE_KINDS:
-        channel.serve(_service(kind), partial(serve, kind))
+        channel.serve(_make_service_name(kind), partial(serve, kind))
 
 
-def _service(kind: str) -> str:
+def _make_service_name(kind: str) -> str:
     return f"swim.{kind}"

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 
 
-class Intent(enum.StrEnum):
+class DaemonIntent(enum.StrEnum):
     """What the daemon is about to do. The tasks of a restarting daemon stay on its node for a while."""
 
     NONE = ""
@@ -19,7 +19,7 @@ class GossipMeta(Struct, frozen=True, kw_only=True, omit_defaults=True, rename={
     """A daemon's gossip metadata. `boot_id` identifies one run of the daemon."""
 
     boot_id: str
-    intent: Intent = Intent.NONE
+    intent: DaemonIntent = DaemonIntent.NONE
     api_port: int = 0
     version: str = ""
 

@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus import durable
-from consensus.clock import LEAP_S, UNTRUSTED_CLOCK_POLL_S, Clock, Record
+from consensus.clock import LEAP_S, UNTRUSTED_CLOCK_POLL_S, Clock, StoredClockState
 
 log = structlog.get_logger()
 
@@ -17,17 +17,19 @@ FILE = "last-time.json"
 PERIOD_S = LEAP_S / 3
 
 
-def load(data_dir: Path) -> Record | None:
+def load(data_dir: Path) -> StoredClockState | None:
     """Return the stored clock record, or None if the file is missing or unreadable."""
     try:
-        stored: Record | float = msgspec.json.decode((data_dir / FILE).read_bytes(), type=Record | float)
+        stored: StoredClockState | float = msgspec.json.decode(
+            (data_dir / FILE).read_bytes(), type=StoredClockState | float
+        )
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as error:
         log.warning("last_time_unreadable", reason=str(error))
         return None
     # Version 0.7.0 stored only the time.
-    return stored if isinstance(stored, Record) else Record(stored)
+    return stored if isinstance(stored, StoredClockState) else StoredClockState(stored)
 
 
 async def save(data_dir: Path, clock: Clock) -> None:
@@ -42,7 +44,7 @@ async def save_periodically(data_dir: Path, clock: Clock) -> None:
     """Save the clock's record periodically, and soon after a jump or a change in trust. Runs until cancelled."""
 
     def summarize() -> object:
-        return clock.is_doubted, clock.read().is_rejected, clock.steps
+        return clock.has_unconfirmed_jump, clock.read().is_rejected, clock.steps
 
     while True:
         saved, due_s = summarize(), trio.current_time() + PERIOD_S

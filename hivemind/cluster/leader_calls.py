@@ -24,7 +24,7 @@ class LeaderReplaced(PeerUnreachable):
     """A call was abandoned because another node became the leader. The former leader may have handled it."""
 
 
-class _Relayed(msgspec.Struct, frozen=True):
+class _RelayRequest(msgspec.Struct, frozen=True):
     to: str
     service: str
     body: Any
@@ -60,7 +60,7 @@ class LeaderCalls:
                 have been delivered).
         """
         try:
-            asked = msgspec.convert(body, _Relayed)
+            asked = msgspec.convert(body, _RelayRequest)
         except msgspec.ValidationError as error:
             raise PeerRefusal("not_leader", f"not a call to relay: {error}") from error
         # Other services cannot be relayed, because they depend on the caller's identity.
@@ -80,7 +80,7 @@ class LeaderCalls:
         """
         seen = self._raft.leadership
         while True:
-            seen = await self._raft.wait_leadership(seen)
+            seen = await self._raft.wait_leadership_change(seen)
             for scope, node_id in self._called.items():
                 if seen.leader_id not in (None, node_id):
                     scope.deadline = min(scope.deadline, trio.current_time() + FORMER_LEADER_GRACE_S)

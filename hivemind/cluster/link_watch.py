@@ -23,12 +23,12 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.cluster.orchestrator_deps import PING_SERVICE, LeaderRaft
-from hivemind.orchestrator.leading import while_leading
+from hivemind.cluster.orchestrator_deps import PING_SERVICE, RaftViewAdapter
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.peer.channel import PeerChannel
 from runtime.peers.errors import PeerError, PeerRefusal
 
@@ -55,7 +55,7 @@ Link = tuple[str, str]
 """A directed link: (source node, target node)."""
 
 
-class _Ages(Generic[K]):
+class _AgeTracker(Generic[K]):
     """Tracks how long each member of a changing set has been in the set."""
 
     def __init__(self) -> None:
@@ -92,10 +92,10 @@ class LinkWatch:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(LeaderRaft(self._raft), self._lead)
+        await run_while_leader(RaftViewAdapter(self._raft), self._lead)
 
     async def _lead(self, _term: int) -> None:
-        raft, links, silences = self._raft, _Ages[Link](), _Ages[tuple[str, str]]()
+        raft, links, silences = self._raft, _AgeTracker[Link](), _AgeTracker[tuple[str, str]]()
         began_s = next_move_s = trio.current_time()
         while True:
             await trio.sleep(POLL_S)
@@ -106,17 +106,19 @@ class LinkWatch:
             lasting = {link for link, age_s in links.update(broken, now_s).items() if age_s >= MIN_BROKEN_S}
             ready = (node for node in state.nodes.values() if node.status is NodeStatus.READY)
             silent_s = silences.update(((each.id, each.boot_id) for each in ready if not raft.responds(each.id)), now_s)
-            commands: list[AnyCommand] = [*self._mark_nodes(state, silent_s)]
+            commands: list[AnyCommand] = [*self._plan_unreachable_marks(state, silent_s)]
             # The alert of the previous leader stays until this one has had time to confirm it.
             if lasting or (not broken and now_s >= began_s + MIN_BROKEN_S):
-                problem = describe_links(state, lasting) if lasting else None
+                problem = describe_broken_links(state, lasting) if lasting else None
                 commands += reconcile_alert(state, AlertKind.LINK_BROKEN, "", problem, clock.now_s())
-            await try_commands(self._proposer, commands)
-            if now_s >= next_move_s and should_move(state, raft.node_id, lasting):
+            await try_propose_all(self._proposer, commands)
+            if now_s >= next_move_s and should_transfer_leadership(state, raft.node_id, lasting):
                 await self._move_leadership(broken)
                 next_move_s = trio.current_time() + _MOVE_PAUSE_S
 
-    def _mark_nodes(self, state: State, silent_s: Mapping[tuple[str, str], float]) -> Iterable[MarkUnreachable]:
+    def _plan_unreachable_marks(
+        self, state: State, silent_s: Mapping[tuple[str, str], float]
+    ) -> Iterable[MarkUnreachable]:
         for node in state.nodes.values():
             if node.conditions and node.condition(ConditionKind.UNREACHABLE):
                 if self._raft.responds(node.id):
@@ -168,7 +170,7 @@ class LinkWatch:
         return failed
 
 
-def should_move(state: State, leader_id: str, broken: Collection[Link]) -> bool:
+def should_transfer_leadership(state: State, leader_id: str, broken: Collection[Link]) -> bool:
     """Return whether leadership should be transferred now because of the `broken` links.
 
     A transfer interrupts backups and restore tests, so it is postponed until they finish; meanwhile other nodes relay
@@ -183,7 +185,7 @@ def should_move(state: State, leader_id: str, broken: Collection[Link]) -> bool:
     return not any(row.running or row.tests.namespace for row in state.stack_backups.values())
 
 
-def describe_links(state: State, links: Collection[Link]) -> Problem:
+def describe_broken_links(state: State, links: Collection[Link]) -> Problem:
     """Return a single alert that covers all broken links."""
     pairs = sorted(link for link in links if link[0] < link[1] or link[::-1] not in links)
     texts = [

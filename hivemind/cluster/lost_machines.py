@@ -69,7 +69,7 @@ class LostMachines:
         """Run until cancelled."""
         while True:
             nodes, began_s = self._fsm.state.nodes, trio.current_time()
-            addresses = {node.id: gateway(str(node.subnet)) for node in self._list_suspects(self._fsm.state)}
+            addresses = {node.id: gateway(str(node.subnet)) for node in self._list_nodes_to_ping(self._fsm.state)}
             answered = await self._ping(list(addresses.values()), PERIOD_S) if addresses else ()
             self._misses = {
                 node_id: 0 if address in answered else self._misses.get(node_id, 0) + 1
@@ -90,7 +90,7 @@ class LostMachines:
                 # A silent node outside the overlay is never pinged.
                 await trio.sleep_until(began_s + PERIOD_S)
 
-    def _list_suspects(self, state: State) -> list[Node]:
+    def _list_nodes_to_ping(self, state: State) -> list[Node]:
         """Return the other nodes on the overlay that are lost, or that gossip does not consider alive."""
         silent = self._silent.find() if _is_in_overlay(state.nodes.get(self._node_id)) else ()
         nodes = (*self._list_lost(state), *(node for node in map(state.nodes.get, silent) if node is not None))

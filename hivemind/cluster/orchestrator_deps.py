@@ -13,7 +13,7 @@ import trio
 from consensus.model.task import Task
 from consensus.raft import RaftNode
 from hivemind.cluster import gossip_meta
-from hivemind.cluster.gossip_meta import Intent
+from hivemind.cluster.gossip_meta import DaemonIntent
 from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.peer.channel import PeerChannel
@@ -32,7 +32,7 @@ PING_SERVICE = "ping"
 PING_TIMEOUT_S = 1.0
 
 
-class LeaderRaft:
+class RaftViewAdapter:
     """Implements RaftView over a RaftNode."""
 
     def __init__(self, raft: RaftNode) -> None:
@@ -45,13 +45,13 @@ class LeaderRaft:
     async def leads(self) -> int:
         seen = self._raft.leadership
         while not seen.is_leader:
-            seen = await self._raft.wait_leadership(seen)
+            seen = await self._raft.wait_leadership_change(seen)
         return seen.term
 
     async def deposed(self, term: int) -> None:
         seen = self._raft.leadership
         while seen.is_leader and seen.term == term:
-            seen = await self._raft.wait_leadership(seen)
+            seen = await self._raft.wait_leadership_change(seen)
 
     async def read_barrier(self, *, timeout_s: float) -> int:
         return await self._raft.read_barrier(timeout_s=timeout_s)
@@ -94,7 +94,7 @@ class GossipMembers:
                 node_id=name,
                 state=MemberState(member.state.word),
                 boot_id="" if meta is None else meta.boot_id,
-                restarting=meta is not None and meta.intent is Intent.RESTARTING,
+                restarting=meta is not None and meta.intent is DaemonIntent.RESTARTING,
             )
         return views
 

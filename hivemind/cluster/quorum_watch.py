@@ -81,22 +81,24 @@ class QuorumWatch:
         seen = self._raft.leadership
         while True:
             while seen.leader_id is not None:
-                seen = await self._raft.wait_leadership(seen)
+                seen = await self._raft.wait_leadership_change(seen)
             began_s = trio.current_time()
             try:
                 while seen.leader_id is None:
-                    self._publish(self._evaluate(trio.current_time() - began_s))
+                    self._publish(self._detect_quorum_loss(trio.current_time() - began_s))
                     with trio.move_on_after(_POLL_S):
-                        seen = await self._raft.wait_leadership(seen)
+                        seen = await self._raft.wait_leadership_change(seen)
             finally:
                 self._publish(None)
 
     def explain(self) -> str:
         """Return which voters are missing and what to do, or "" if this node has a leader or reaches a majority."""
-        missing = self._raft.list_missing_voters()
+        missing = self._raft.list_unreachable_voters()
         if self._raft.leader_id is not None or not self._lacks_majority(missing):
             return ""
-        return self._describe_lost_address() or describe_missing(self._raft.node_id, missing, len(self._raft.voters))
+        return self._describe_lost_address() or describe_missing_voters(
+            self._raft.node_id, missing, len(self._raft.voters)
+        )
 
     def add_observations(self, state: State) -> State:
         """Return `state` as users should see it.
@@ -107,7 +109,7 @@ class QuorumWatch:
         if (loss := self._loss) is None:
             return state
         if self._observed is None or self._observed[0] is not state or self._observed[1] != loss:
-            self._observed = state, loss, _add_loss(state, loss, self._raft.node_id)
+            self._observed = state, loss, _add_quorum_loss_to_state(state, loss, self._raft.node_id)
         return self._observed[2]
 
     def get_alert(self) -> Alert | None:
@@ -137,23 +139,23 @@ class QuorumWatch:
         self._polled.set()
         self._polled = trio.Event()
 
-    def _evaluate(self, leaderless_s: float) -> _QuorumLoss | None:
+    def _detect_quorum_loss(self, leaderless_s: float) -> _QuorumLoss | None:
         raft, state, before = self._raft, self._fsm.state, self._loss
         if raft.node_id not in state.nodes or (before is None and leaderless_s < SHOW_AFTER_S):
             return None
-        missing = raft.list_missing_voters()
+        missing = raft.list_unreachable_voters()
         if self._lacks_majority(missing):
-            unplanned = [voter for voter in missing if leaderless_s >= self._find_planned_s(voter)]
+            unplanned = [voter for voter in missing if leaderless_s >= self._find_planned_downtime_s(voter)]
             if before is None and not self._lacks_majority(unplanned):
                 return None
-            message = describe_missing(raft.node_id, missing, len(raft.voters))
+            message = describe_missing_voters(raft.node_id, missing, len(raft.voters))
         elif before is None and leaderless_s < _ELECTION_S:
             return None
         else:
             message = self._describe_failed_elections()
         kind = AlertKind.QUORUM_LOST
         alert = Alert(
-            id=kind.id_of(),
+            id=kind.get_lifecycle_id(),
             severity=Severity.CRITICAL,
             resource=f"node/{raft.node_id}",
             message=self._describe_lost_address() or message,
@@ -167,7 +169,7 @@ class QuorumWatch:
     def _lacks_majority(self, missing: Sequence[str]) -> bool:
         return bool(missing) and 2 * len(missing) >= len(self._raft.voters)
 
-    def _find_planned_s(self, node_id: str) -> float:
+    def _find_planned_downtime_s(self, node_id: str) -> float:
         """Return how many seconds the node may be unreachable because of an announced restart, or 0."""
         state = self._fsm.state
         run = find_running_reboot(state)
@@ -193,7 +195,7 @@ class QuorumWatch:
         )
 
 
-def describe_missing(node_id: str, missing: Sequence[str], voters: int) -> str:
+def describe_missing_voters(node_id: str, missing: Sequence[str], voters: int) -> str:
     """Return a message that names the voters that the node cannot reach, and says what to do."""
     names, is_one = ", ".join(missing), len(missing) == 1
     who = f"the only voter, {names}" if voters == 1 else f"{len(missing)} of {voters} voters ({names})"
@@ -204,7 +206,7 @@ def describe_missing(node_id: str, missing: Sequence[str], voters: int) -> str:
     )
 
 
-def _add_loss(state: State, loss: _QuorumLoss, node_id: str) -> State:
+def _add_quorum_loss_to_state(state: State, loss: _QuorumLoss, node_id: str) -> State:
     """Return `state` with the lost-quorum alert added and the silent nodes marked unreachable.
 
     They are not marked lost, because without a quorum nothing is rescheduled and no volume fails over.
@@ -215,6 +217,6 @@ def _add_loss(state: State, loss: _QuorumLoss, node_id: str) -> State:
         kind=ConditionKind.UNREACHABLE, message=f"node {node_id} cannot reach it", since_s=loss.alert.created_at_s
     )
     for node in filter(None, map(state.nodes.get, loss.silent)):
-        if node.holds_tasks:
+        if node.has_live_tasks:
             draft.put_node(replace(node, conditions=(condition,)))
     return draft.state

@@ -21,7 +21,7 @@ async def report_reversions(raft: RaftNode, fsm: StateMachine, proposer: Propose
     """Log each reversion that Raft detects, and record it in the cluster state. Runs until cancelled."""
     while True:
         await trio.sleep(_POLL_S)
-        for node_id, evidence in raft.take_reversions().items():
+        for node_id, evidence in raft.pop_log_reversions().items():
             log.warning("node_went_back", node=node_id, evidence=evidence)
             if fsm.state.feature_level >= COMPARED_AGES:
                 await retry_until_committed(proposer, ReportReversion(node_id, evidence))

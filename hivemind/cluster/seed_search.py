@@ -82,9 +82,9 @@ class SeedSearch:
         if self._is_live(met.node_id):
             return
         # The response is not authenticated, but every connection to the address is.
-        self._addresses.suggest(met.node_id, address)
+        self._addresses.set_override(met.node_id, address)
         try:
             if (await self._membership.join([Peer(met.node_id, address)])).joined:
                 log.info("member_found", node=met.node_id, address=f"{address[0]}:{address[1]}")
         finally:
-            self._addresses.withdraw(met.node_id)
+            self._addresses.clear_override(met.node_id)

@@ -15,7 +15,7 @@ import trio
 from consensus.model.node import NodeStatus
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import gossip_meta
-from hivemind.cluster.gossip_meta import Intent
+from hivemind.cluster.gossip_meta import DaemonIntent
 from membership import Member, MemberState
 
 SETTLE_S = 5.0
@@ -54,13 +54,15 @@ class SilentNodes:
         """Return the ids of the nodes that are silent now."""
         now_s, members = trio.current_time(), self._members()
         away = {
-            node_id: _read_boot(members[node_id]) for node_id, from_s in self._list_times().items() if from_s <= now_s
+            node_id: _read_boot_id(members[node_id])
+            for node_id, from_s in self._map_silent_since().items()
+            if from_s <= now_s
         }
         settling = {
             node_id: boot_id
             for node_id, boot_id in self._silent_boots.items()
             if (member := members.get(node_id)) is not None
-            and _read_boot(member) != boot_id
+            and _read_boot_id(member) != boot_id
             and (now_s < member.state_since_s + SETTLE_S or self._is_rejoining(node_id, member))
         }
         self._silent_boots = settling | away
@@ -69,27 +71,29 @@ class SilentNodes:
     def _is_rejoining(self, node_id: str, member: Member) -> bool:
         """Return whether the node's new daemon has not reached a leader yet."""
         node = self._fsm.state.nodes.get(node_id)
-        return node is not None and node.holds_tasks and node.boot_id != _read_boot(member)
+        return node is not None and node.has_live_tasks and node.boot_id != _read_boot_id(member)
 
     async def wait_any(self) -> None:
         """Wait until at least one node is silent."""
-        while (first_s := min(self._list_times().values(), default=math.inf)) > trio.current_time():
+        while (first_s := min(self._map_silent_since().values(), default=math.inf)) > trio.current_time():
             with trio.move_on_at(first_s):
                 await self._changed()
 
-    def _list_times(self) -> dict[str, float]:
+    def _map_silent_since(self) -> dict[str, float]:
         """Return the time from which each unreachable node counts as silent, on trio's clock."""
         state, times = self._fsm.state, {}
         for node_id, member in self._members().items() if state.addresses else ():
             node = state.nodes.get(node_id)
-            if member.state is MemberState.ALIVE or node is None or not node.holds_tasks:
+            if member.state is MemberState.ALIVE or node is None or not node.has_live_tasks:
                 continue
             meta = gossip_meta.unpack(member.meta)
-            restarts = node.status is NodeStatus.RESTARTING or (meta is not None and meta.intent is Intent.RESTARTING)
+            restarts = node.status is NodeStatus.RESTARTING or (
+                meta is not None and meta.intent is DaemonIntent.RESTARTING
+            )
             times[node_id] = member.state_since_s + (self._restart_grace_s if restarts else 0.0)
         return times
 
 
-def _read_boot(member: Member) -> str:
+def _read_boot_id(member: Member) -> str:
     meta = gossip_meta.unpack(member.meta)
     return "" if meta is None else meta.boot_id

@@ -18,7 +18,7 @@ from consensus import clock
 from consensus.log.features import PARTIAL_PARTITIONS
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 
@@ -35,7 +35,7 @@ _POLL_S = 2.0
 _KIND = AlertKind.DISK_SLOW
 
 
-async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
+async def measure_fsync_s(folder: Path, threads: trio.CapacityLimiter) -> float:
     """Return how many seconds a small write and fsync take in `folder`, capped at `PROBE_SERIES_S`.
 
     `threads` limits how many probe threads a hung disk can block.
@@ -84,16 +84,16 @@ class SlowDiskWatch:
             state, flush_s = self._fsm.state, self._get_flush_s()
             if state.feature_level < PARTIAL_PARTITIONS or self._node_id not in state.nodes:
                 continue
-            if _KIND.id_of(self._node_id) in state.alerts:
+            if _KIND.get_lifecycle_id(self._node_id) in state.alerts:
                 if await self._probe_series(slow=False) is not None:
-                    await self._report(None)
+                    await self._update_alert(None)
             elif flush_s < SLOW_S:
                 judged_s = 0.0
             elif flush_s != judged_s:
                 if (fastest_s := await self._probe_series(slow=True)) is None:
                     judged_s = flush_s
                 else:
-                    await self._report(describe_disk(self._node_id, fastest_s))
+                    await self._update_alert(describe_slow_disk(self._node_id, fastest_s))
 
     async def _probe_series(self, *, slow: bool) -> float | None:
         """Probe for `PROBE_SERIES_S`, and return the shortest probe duration.
@@ -108,13 +108,13 @@ class SlowDiskWatch:
             await trio.sleep(_POLL_S)
         return min(times_s)
 
-    async def _report(self, problem: Problem | None) -> None:
-        await try_commands(
+    async def _update_alert(self, problem: Problem | None) -> None:
+        await try_propose_all(
             self._proposer, reconcile_alert(self._fsm.state, _KIND, self._node_id, problem, clock.now_s())
         )
 
 
-def describe_disk(node_id: str, sync_s: float) -> Problem:
+def describe_slow_disk(node_id: str, sync_s: float) -> Problem:
     message = (
         f"the disk with the data directory of node {node_id} takes at least {sync_s:.1f} s for each fsync, which delays"
         " changes, elections and failovers. Reduce the load on that disk, check it for errors and throttling, or"

@@ -41,7 +41,7 @@ _RETRY_S = 1.0
 _CHUNK_BYTES = 256 * 1024
 
 
-class _WrongState(Struct, frozen=True):
+class _DivergenceNotice(Struct, frozen=True):
     """A notice that this node's state is wrong at log index `index`.
 
     `source` is a node with the correct state, or None if none is known.
@@ -99,7 +99,7 @@ class StateCheck:
         self._folder = folder
         self._period_s = period_s
         self._checked = 0
-        self._wrong: _WrongState | None = None
+        self._wrong: _DivergenceNotice | None = None
         self._replace = trio.Event()
 
     @property
@@ -115,9 +115,9 @@ class StateCheck:
     def report_damage(self, reason: str) -> None:
         """Log that this node has found its own state damaged, and start replacing the state."""
         log.critical("state_damaged", node=self._raft.node_id, reason=reason)
-        self._start_replacing(_WrongState(self._fsm.index, None))
+        self._start_replacing(_DivergenceNotice(self._fsm.index, None))
 
-    def _start_replacing(self, wrong: _WrongState) -> None:
+    def _start_replacing(self, wrong: _DivergenceNotice) -> None:
         if self._wrong is None:
             self._wrong = wrong
             self._replace.set()
@@ -129,9 +129,9 @@ class StateCheck:
             while True:
                 await trio.sleep(self._period_s)
                 if self._raft.is_leader and self._wrong is None:
-                    await self._compare()
+                    await self._compare_fingerprints()
 
-    async def _compare(self) -> None:
+    async def _compare_fingerprints(self) -> None:
         index = max(self._fsm.checkpoints, default=0)
         if index <= self._checked:
             return
@@ -145,9 +145,9 @@ class StateCheck:
         for node_id, source in find_diverged_nodes(fingerprints, self._raft.voters, self._raft.node_id).items():
             log.critical("state_differs", node=node_id, index=index, source=source)
             if node_id == self._raft.node_id:
-                self._start_replacing(_WrongState(index, source))
+                self._start_replacing(_DivergenceNotice(index, source))
             else:
-                await self._notify(node_id, _WrongState(index, source))
+                await self._notify_diverged_node(node_id, _DivergenceNotice(index, source))
 
     async def _ask(self, node_id: str, index: int, fingerprints: dict[str, bytes]) -> None:
         try:
@@ -158,7 +158,7 @@ class StateCheck:
         if isinstance(fingerprint, bytes):
             fingerprints[node_id] = fingerprint
 
-    async def _notify(self, node_id: str, wrong: _WrongState) -> None:
+    async def _notify_diverged_node(self, node_id: str, wrong: _DivergenceNotice) -> None:
         try:
             body = msgspec.to_builtins(wrong)
             await self._channel.call(node_id, WRONG_STATE_SERVICE, body, timeout_s=_RESPONSE_TIMEOUT_S)
@@ -177,7 +177,7 @@ class StateCheck:
     async def serve_wrong_state(self, peer: str, body: Any) -> None:
         """Handle the leader's notice that this node's state is wrong."""
         await trio.lowlevel.checkpoint()
-        wrong = msgspec.convert(body, _WrongState)
+        wrong = msgspec.convert(body, _DivergenceNotice)
         log.critical("state_differs", node=self._raft.node_id, index=wrong.index, told_by=peer, source=wrong.source)
         self._start_replacing(wrong)
 
@@ -204,7 +204,7 @@ class StateCheck:
             await self._replace.wait()
             attempt = 0
             while self._wrong is not None:
-                for source in self._sources(self._wrong):
+                for source in self._list_state_sources(self._wrong):
                     if await self._replace_from(source):
                         break
                 else:
@@ -214,7 +214,7 @@ class StateCheck:
                     await trio.sleep(_RETRY_S)
             self._replace = trio.Event()
 
-    def _sources(self, wrong: _WrongState) -> list[str]:
+    def _list_state_sources(self, wrong: _DivergenceNotice) -> list[str]:
         first = [wrong.source, self._raft.leader_id, *self._raft.voters]
         own = self._raft.node_id
         return list(dict.fromkeys(node for node in first if node is not None and node != own))

@@ -26,7 +26,7 @@ from hivemind.cluster.silent_nodes import SilentNodes
 POLL_S = 0.25
 
 
-def with_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
+def apply_local_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
     """Return `state` with the task `reports` of node `node_id` applied.
 
     `heard` is the set of nodes that are considered alive. Replicas on other nodes are taken out of traffic if their app
@@ -48,7 +48,7 @@ def with_observations(state: State, node_id: str, reports: Mapping[str, TaskRepo
     return draft.state
 
 
-def with_last_resorts(state: State, serving: Set[str]) -> State:
+def keep_lost_nodes_routable(state: State, serving: Set[str]) -> State:
     """Return `state` with the lost nodes in `serving` marked as restarting, so that their replicas get traffic."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
     for node_id in serving:
@@ -56,7 +56,7 @@ def with_last_resorts(state: State, serving: Set[str]) -> State:
     return draft.state
 
 
-class TrafficReplica(StateMachine):
+class RoutingStateView(StateMachine):
     """A view of the state machine `replica`, corrected by local observations, for components that route traffic.
 
     It applies no log entries itself. Its watch also advances when the observations change, so the watch's index may be
@@ -98,13 +98,13 @@ class TrafficReplica(StateMachine):
         self._alone_after_s = alone_after_s
         self._is_observing = False
         self._corrections = 0
-        replica.on_touch(self._follow_apps)
-        replica.on_write(self._follow_rows)
+        replica.add_app_change_listener(self._on_apps_changed)
+        replica.add_write_listener(self._on_rows_written)
         # Repeated commands write nothing, but have an index that someone may wait for.
-        replica.on_outcome(lambda *_: self._mirror())
-        self._mirror()
+        replica.add_outcome_listener(lambda *_: self._copy_raft_state())
+        self._copy_raft_state()
 
-    def _is_mirroring(self) -> bool:
+    def _matches_raft_state(self) -> bool:
         """Return whether this view is currently an unmodified copy of the Raft state.
 
         The loss of a node ends that immediately, because the node's replicas would otherwise briefly get no traffic.
@@ -114,36 +114,36 @@ class TrafficReplica(StateMachine):
             self._doubts.set()
         return not self._is_observing
 
-    def _mirror(self) -> None:
-        if self._is_mirroring():
+    def _copy_raft_state(self) -> None:
+        if self._matches_raft_state():
             self.state, self.index = self._replica.state, self._replica.index
             self.watch.advance(self.index + self._corrections)
 
-    def _follow_apps(self, apps: Set[str]) -> None:
-        if self._is_mirroring():
-            self._mirror()
+    def _on_apps_changed(self, apps: Set[str]) -> None:
+        if self._matches_raft_state():
+            self._copy_raft_state()
             self._touch(apps)
 
-    def _follow_rows(self, rows: WrittenRows | None) -> None:
-        if self._is_mirroring():
-            self._mirror()
+    def _on_rows_written(self, rows: WrittenRows | None) -> None:
+        if self._matches_raft_state():
+            self._copy_raft_state()
             self._notify_written(rows)
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await self._observe_start()
+        await self._handle_leaderless_start()
         self._has_started = True
         try:
             while True:
                 await self._wait_for_suspect_nodes()
-                with self._observing():
+                with self._use_local_observations():
                     await self._route_around_suspect_nodes()
         finally:
             self._has_started = self._is_observing = False
 
     async def _wait_for_suspect_nodes(self) -> None:
         self._doubts = trio.Event()
-        if self._is_mirroring():
+        if self._matches_raft_state():
             async with trio.open_nursery() as nursery:
 
                 async def wait_for_silence() -> None:
@@ -154,7 +154,7 @@ class TrafficReplica(StateMachine):
                 await self._doubts.wait()
                 nursery.cancel_scope.cancel()
 
-    async def _observe_start(self) -> None:
+    async def _handle_leaderless_start(self) -> None:
         """If no leader appears within `alone_after_s`, apply local observations until a leader accepts the reports."""
         with trio.move_on_after(self._alone_after_s):
             await self._caught_up()
@@ -165,13 +165,13 @@ class TrafficReplica(StateMachine):
             await self._caught_up()
             has_leader.set()
 
-        with self._observing():
+        with self._use_local_observations():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(wait_for_leader)
-                await self._observe_until(has_leader)
+                await self._publish_until_leader(has_leader)
 
     @contextmanager
-    def _observing(self) -> Iterator[None]:
+    def _use_local_observations(self) -> Iterator[None]:
         self._is_observing = True
         try:
             yield
@@ -179,7 +179,7 @@ class TrafficReplica(StateMachine):
             self._is_observing = False
             self._publish(self._replica.state)
 
-    async def _observe_until(self, has_leader: trio.Event) -> None:
+    async def _publish_until_leader(self, has_leader: trio.Event) -> None:
         seen = None
         while (reports := dict(self._unreported())) or not has_leader.is_set():
             state = self._replica.state
@@ -187,7 +187,7 @@ class TrafficReplica(StateMachine):
             heard = {self._node_id, *(state.nodes if has_leader.is_set() else self._heard())}
             if (now := (self._replica.index, reports, heard)) != seen:
                 seen = now
-                self._publish(with_observations(state, self._node_id, reports, heard))
+                self._publish(apply_local_observations(state, self._node_id, reports, heard))
             await trio.sleep(POLL_S)
 
     async def _route_around_suspect_nodes(self) -> None:
@@ -199,7 +199,9 @@ class TrafficReplica(StateMachine):
                 return
             if (now := (self._replica.index, silent, serving)) != seen:
                 seen, heard = now, set(state.nodes) - silent - serving
-                self._publish(with_observations(with_last_resorts(state, serving), self._node_id, {}, heard))
+                self._publish(
+                    apply_local_observations(keep_lost_nodes_routable(state, serving), self._node_id, {}, heard)
+                )
             await trio.sleep(POLL_S)
 
     def _publish(self, state: State) -> None:

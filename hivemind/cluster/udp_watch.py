@@ -15,7 +15,7 @@ from consensus.log.features import UDP_ALERTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from membership import Health
@@ -38,14 +38,16 @@ async def watch_udp(node_id: str, fsm: StateMachine, proposer: Proposer, read_he
         if health.rtt_counts != working.rtt_counts or len(fsm.state.nodes) == 1:
             working, since_s, problem = health, now_s, None
         elif fallbacks >= _MIN_FALLBACKS and now_s >= since_s + ALERT_AFTER_S:
-            problem = _describe(node)
+            problem = _describe_blocked_udp(node)
         else:
             since_s = since_s if fallbacks else now_s
             continue
-        await try_commands(proposer, reconcile_alert(fsm.state, AlertKind.UDP_BLOCKED, node_id, problem, clock.now_s()))
+        await try_propose_all(
+            proposer, reconcile_alert(fsm.state, AlertKind.UDP_BLOCKED, node_id, problem, clock.now_s())
+        )
 
 
-def _describe(node: Node) -> Problem:
+def _describe_blocked_udp(node: Node) -> Problem:
     message = (
         f"node {node.id} reaches the other nodes over TCP, but not over UDP, so failure detection is slower and load"
         f" metrics are stale. Check that firewalls allow UDP port {node.facts.peer_port} in both directions"

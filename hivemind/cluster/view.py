@@ -121,7 +121,7 @@ class ClusterView:
     def voters(self) -> tuple[str, ...]:
         return self._raft.voters
 
-    def agreed_cluster(self) -> Cluster:
+    def get_cluster_record(self) -> Cluster:
         """Return the cluster's record. Raises `Unavailable` if this node has not replicated it yet."""
         cluster = self._fsm.state.cluster
         if cluster is None:
@@ -165,7 +165,7 @@ class ClusterView:
         """Wait until the known leader is no longer `leader_id`."""
         seen = self._raft.leadership
         while seen.leader_id == leader_id:
-            seen = await self._raft.wait_leadership(seen)
+            seen = await self._raft.wait_leadership_change(seen)
 
     async def catch_up(self, *, confirmed: bool = False) -> None:
         """Wait until this node has applied everything that the leader has committed. Raises `Unavailable`.
@@ -206,7 +206,7 @@ class ClusterView:
         self._raft.send_commit(peer)
         return index
 
-    async def wait_for_caller(self, index: int) -> None:
+    async def wait_for_caller_index(self, index: int) -> None:
         """Wait up to `CALLER_TIMEOUT_S` until this node has applied the log up to a calling node's `index`."""
         if self._fsm.index < index and self._raft.leader_id is not None:
             with trio.move_on_after(CALLER_TIMEOUT_S):
@@ -236,7 +236,7 @@ class ClusterView:
         """Wait until the node is not a voter in the Raft configuration that this node knows."""
         seen = self._raft.leadership
         while node_id in seen.voters:
-            seen = await self._raft.wait_leadership(seen)
+            seen = await self._raft.wait_leadership_change(seen)
 
     async def serve_barrier(self, peer: str, body: object) -> int:
         """Handle another node's `read_barrier` on the leader. Registered as `BARRIER_SERVICE`.

@@ -18,7 +18,7 @@ from api.deps import KeyRoundRefused
 from consensus.commands import StepCaRotation
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.cluster import CaLink, CaRotation, Cluster, NextCa
-from consensus.outcomes import Refusal, refuse_level
+from consensus.outcomes import Refusal, refuse_feature_level
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.identity_store import IdentityStore
@@ -40,7 +40,7 @@ A client that has missed more rotations than this must be given the new CA by ha
 _TIMEOUT_S = 10.0
 
 
-def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float) -> StepCaRotation:
+def plan_rotation_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float) -> StepCaRotation:
     """Return the command for the next rotation step, starting a new rotation if the last one is finished.
 
     Raises CertificateInvalid.
@@ -112,12 +112,12 @@ class CaRotator:
         """
         state, needed = self._fsm.state, COMMANDS_SINCE[StepCaRotation]
         if state.feature_level < needed:
-            raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
+            raise KeyRoundRefused(refuse_feature_level(state.feature_level, needed).message)
         ready = await self._wait_for_all_nodes()
         while True:
             cluster = self._fsm.state.cluster
             assert cluster is not None, "a cluster with a feature level is founded"
-            command = await trio.to_thread.run_sync(plan_step, cluster, self._keys, ready, self._now_s())
+            command = await trio.to_thread.run_sync(plan_rotation_step, cluster, self._keys, ready, self._now_s())
             if isinstance(outcome := (await self._proposer.propose(command)).outcome, Refusal):
                 raise KeyRoundRefused(f"the CA is not replaced yet: {outcome.message}; repeat the command")
             ready = await self._wait_for_all_nodes()

@@ -33,7 +33,7 @@ class DataKeys:
 
     def seal(self, value: bytes, bound_to: bytes) -> SealedValue:
         """Encrypt `value`. `bound_to` is the associated data, which must match for decryption."""
-        data_key, key = self._current_key()
+        data_key, key = self._get_or_create_current_key()
         return SealedValue(sealed=bytes(Aead(key).encrypt(value, bound_to)), data_key=data_key)
 
     def open(self, state: State, sealed: bytes, data_key: str, bound_to: bytes) -> bytes:
@@ -54,7 +54,7 @@ class DataKeys:
         except CryptoError:
             return False
 
-    def _current_key(self) -> tuple[DataKey, bytes]:
+    def _get_or_create_current_key(self) -> tuple[DataKey, bytes]:
         """Return the newest data key that this node can decrypt, and its key bytes.
 
         If there is none, create a new key. That happens, for example, after a backup is restored without its member

@@ -41,10 +41,10 @@ class GossipKeys:
         return fingerprint(key)
 
     async def use(self, fingerprint: str) -> None:
-        await self._change_on_all_members(KeyOperation.USE, self._key(fingerprint))
+        await self._change_on_all_members(KeyOperation.USE, self._find_key_by_fingerprint(fingerprint))
 
     async def remove(self, fingerprint: str) -> None:
-        await self._change_on_all_members(KeyOperation.REMOVE, self._key(fingerprint))
+        await self._change_on_all_members(KeyOperation.REMOVE, self._find_key_by_fingerprint(fingerprint))
 
     async def rotate(self) -> str:
         await self._prepare_rotation()
@@ -74,7 +74,7 @@ class GossipKeys:
         if len(keys) >= MAX_KEYS and unused:
             await self._change_on_all_members(KeyOperation.REMOVE, unused[-1])
 
-    def _key(self, wanted: str) -> bytes:
+    def _find_key_by_fingerprint(self, wanted: str) -> bytes:
         for key in self._membership.keyring.keys:
             if fingerprint(key) == wanted:
                 return key

@@ -23,7 +23,7 @@ from api.deps import KeyRoundRefused
 from consensus.commands import RotateMemberKey
 from consensus.log.features import COMMANDS_SINCE
 from consensus.model.node import NodeStatus
-from consensus.outcomes import Refusal, refuse_level
+from consensus.outcomes import Refusal, refuse_feature_level
 from consensus.queries.security import sealed
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine, WrittenRows
@@ -42,7 +42,7 @@ _TIMEOUT_S = 5.0
 _RETRY_S = 5.0
 
 
-class _Keys(Struct, frozen=True):
+class _MemberKeysMessage(Struct, frozen=True):
     keys: tuple[bytes, ...]
 
 
@@ -71,8 +71,8 @@ class MemberKeyRotation:
         self._now_s = now_s
         self._changing = trio.Lock()
         self._written = trio.Event()
-        channel.serve(ADD_SERVICE, self._serve_add)
-        channel.serve(FETCH_SERVICE, self._serve_fetch)
+        channel.serve(ADD_SERVICE, self._handle_add_keys)
+        channel.serve(FETCH_SERVICE, self._handle_fetch_keys)
 
     async def rotate(self) -> str:
         """Rotate the member key, and return the new key's fingerprint. This node uses the new key from then on.
@@ -83,14 +83,16 @@ class MemberKeyRotation:
         """
         state, needed = self._fsm.state, COMMANDS_SINCE[RotateMemberKey]
         if state.feature_level < needed:
-            raise KeyRoundRefused(refuse_level(state.feature_level, needed).message)
+            raise KeyRoundRefused(refuse_feature_level(state.feature_level, needed).message)
         key = secrets.token_bytes(SecretBox.KEY_SIZE)
         # First check that all nodes respond, because the key of a failed attempt would evict an older key.
         await self._call_all_nodes(FETCH_SERVICE, {})
         await self._call_all_nodes(ADD_SERVICE, {"keys": [key]})
         state, old = self._fsm.state, self._keeper.identity.member_keys
         successors = {}
-        for value in [value for row in sealed.list_rows(state) for value in sealed.list_values(row)]:
+        for value in [
+            value for row in sealed.list_rows_with_encryption(state) for value in sealed.list_encrypted_values(row)
+        ]:
             try:
                 successors[value] = seal(unseal(value, *old), key)
             except CryptoError:
@@ -127,15 +129,15 @@ class MemberKeyRotation:
             reasons = "; ".join(f"{node_id}: {reason}" for node_id, reason in sorted(failed.items()))
             raise KeyRoundRefused(f"the key was not replaced, because nodes did not accept the new one: {reasons}")
 
-    async def _serve_add(self, peer: str, body: Any) -> dict[str, str]:
+    async def _handle_add_keys(self, peer: str, body: Any) -> dict[str, str]:
         try:
-            keys = msgspec.convert(body, _Keys).keys
+            keys = msgspec.convert(body, _MemberKeysMessage).keys
         except msgspec.ValidationError as error:
             raise PeerRefusal("invalid", str(error)) from error
         await self._add(keys)
         return {}
 
-    async def _serve_fetch(self, peer: str, body: Any) -> dict[str, Any]:
+    async def _handle_fetch_keys(self, peer: str, body: Any) -> dict[str, Any]:
         return {"keys": list(self._keeper.identity.member_keys)}
 
     async def _add(self, keys: Sequence[bytes]) -> None:
@@ -148,7 +150,7 @@ class MemberKeyRotation:
 
     async def run(self) -> None:
         """Keep this node's member key in sync with the replicated state, until cancelled."""
-        self._fsm.on_write(self._on_state_written)
+        self._fsm.add_write_listener(self._on_state_written)
         try:
             while True:
                 self._written = trio.Event()
@@ -158,7 +160,7 @@ class MemberKeyRotation:
                     with trio.move_on_after(_RETRY_S):
                         await self._written.wait()
         finally:
-            self._fsm.off_write(self._on_state_written)
+            self._fsm.remove_write_listener(self._on_state_written)
 
     def _on_state_written(self, written: WrittenRows | None) -> None:
         if written is None or ("cluster", "") in written:
@@ -177,7 +179,7 @@ class MemberKeyRotation:
                 continue
             try:
                 answer = await self._channel.call(node_id, FETCH_SERVICE, {}, timeout_s=_TIMEOUT_S)
-                await self._add(msgspec.convert(answer, _Keys).keys)
+                await self._add(msgspec.convert(answer, _MemberKeysMessage).keys)
             except (PeerError, msgspec.ValidationError) as error:
                 log.info("member_key_not_fetched", node=node_id, reason=str(error))
             if await self._activate_key_for(cluster.ca_key_sealed):

@@ -40,12 +40,12 @@ class MountPasswordSealer:
         while True:
             if self._leads() and self._fsm.state.feature_level >= COMMANDS_SINCE[SealMountOptions]:
                 try:
-                    await self._seal_all()
+                    await self._encrypt_plain_passwords()
                 except ConsensusError as error:
                     log.info("mount_passwords_not_sealed", reason=str(error))
             await trio.sleep(POLL_INTERVAL_S)
 
-    async def _seal_all(self) -> None:
+    async def _encrypt_plain_passwords(self) -> None:
         state = self._fsm.state
         for volume in map(state.volumes.__getitem__, state.find(lookups.UNSEALED_VOLUMES, True)):
             if volume.mount_options is None or not volume.has_password_to_seal:

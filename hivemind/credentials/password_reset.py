@@ -31,7 +31,7 @@ SERVICE = "user.reset_password"
 _PASSWORD_BYTES = 15
 
 
-class _Request(Struct, frozen=True):
+class _PasswordResetRequest(Struct, frozen=True):
     username: str
     password: str
 
@@ -61,7 +61,7 @@ class PasswordReset:
         Raises PeerRefusal with the code ``invalid``, ``not_found``, ``conflict`` or ``unavailable``.
         """
         try:
-            asked = msgspec.convert(body, _Request)
+            asked = msgspec.convert(body, _PasswordResetRequest)
         except msgspec.ValidationError as error:
             raise PeerRefusal("invalid", str(error)) from error
         with suppress(Unavailable):
@@ -95,5 +95,5 @@ async def reset(data_dir: Path, username: str) -> str:
         IdentityMissing, IdentityBroken: `data_dir` does not belong to a member, or cannot be read.
     """
     password = secrets.token_urlsafe(_PASSWORD_BYTES)
-    await call_own_daemon(data_dir, SERVICE, msgspec.to_builtins(_Request(username, password)))
+    await call_own_daemon(data_dir, SERVICE, msgspec.to_builtins(_PasswordResetRequest(username, password)))
     return password

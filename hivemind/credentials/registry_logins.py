@@ -14,7 +14,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.secret import Secret, SecretUnavailable
-from consensus.queries.stacks.previews import find_login_namespace
+from consensus.queries.stacks.previews import find_registry_login_stack
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime import oom_scores
@@ -34,14 +34,14 @@ _HELPER_SERVER_NAMES = {"docker.io": "https://index.docker.io/v1/"}
 """The registries that helpers know by a name other than their host name."""
 
 
-class _Credentials(Struct, frozen=True, rename="pascal"):
+class _HelperCredentials(Struct, frozen=True, rename="pascal"):
     """The output of `docker-credential-NAME get`."""
 
     username: str
     secret: str
 
 
-class ClusterLogins:
+class RegistryCredentialResolver:
     """Finds the registry credentials for an image. Implements `runtime.engine.registry_login.RegistryLogins`.
 
     As in Kubernetes, a secret applies only to apps in its own namespace. Otherwise users could run another namespace's
@@ -66,7 +66,7 @@ class ClusterLogins:
 
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
         state = self._state()
-        for home in filter(None, (namespace, find_login_namespace(state, namespace))):
+        for home in filter(None, (namespace, find_registry_login_stack(state, namespace))):
             logins = map(state.secrets.__getitem__, state.find(lookups.REGISTRY_LOGINS, home))
             # If several secrets cover the same registry prefix, the newest wins.
             secrets = {
@@ -113,7 +113,7 @@ async def _run_credential_helper(place: str, name: str) -> RegistryLogin:
             reason = answer.stdout.decode(errors="replace").strip()[:200] or f"exit code {answer.returncode}"
         else:
             try:
-                given = msgspec.json.decode(answer.stdout, type=_Credentials)
+                given = msgspec.json.decode(answer.stdout, type=_HelperCredentials)
             except msgspec.MsgspecError:
                 reason = "its response is not readable"
             else:

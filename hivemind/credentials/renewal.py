@@ -42,8 +42,8 @@ class CertificateRenewer:
 
     Args:
         now_s: returns the Unix time.
-        is_reliable: returns whether the clock can be trusted for signing. A clock that is ahead would extend the
-            lifetime.
+        can_sign_certificates: returns whether the clock can be trusted for signing. A clock that is ahead would extend
+            the lifetime.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class CertificateRenewer:
         channel: PeerChannel,
         *,
         now_s: Callable[[], float] = clock.now_s,
-        is_reliable: Callable[[], bool] = lambda: clock.CLOCK.is_reliable,
+        is_reliable: Callable[[], bool] = lambda: clock.CLOCK.can_sign_certificates,
     ) -> None:
         self._is_reliable = is_reliable
         self._keeper = keeper
@@ -71,7 +71,7 @@ class CertificateRenewer:
             # A joining node signs with its machine's clock, which may already have been corrected while the cluster's
             # clock has not.
             is_early = identity.is_not_yet_valid(min(now_s, max(KNOWN_PAST_S, now_s + clock.CLOCK.error_s)))
-            is_due = is_early or (identity.renew_due(now_s) and self._is_reliable())
+            is_due = is_early or (identity.is_renewal_due(now_s) and self._is_reliable())
             if cluster is not None and is_due and cluster.ca_step == identity.ca_step:
                 try:
                     await self.renew(cluster)

@@ -18,7 +18,7 @@ from consensus import clock
 from consensus.commands import RotateTokenKey
 from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
@@ -116,5 +116,5 @@ class TokenKeyRotation:
             previous_until_s=self._now_s() + TOKEN_LIFETIME_S,
             in_place_of=cluster.token_key_sealed,
         )
-        if (await try_command(self._proposer, command)).is_accepted:
+        if (await try_propose(self._proposer, command)).is_accepted:
             log.info("token_key_rotated")

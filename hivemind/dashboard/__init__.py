@@ -38,7 +38,7 @@ _CONTENT_TYPES = {
 
 
 @cache
-def static_files() -> Mapping[str, StaticFile]:
+def load_static_files() -> Mapping[str, StaticFile]:
     """Return the dashboard's files, keyed by URL path. Every page in pages.js is served the same HTML document.
 
     The document references the other files under a content-hashed folder, so browsers can cache them forever. The files

@@ -39,7 +39,7 @@ def bundle_modules(scripts: Mapping[str, str], entry: str) -> str:
         if path not in names:
             if path.startswith(_LIBRARIES):
                 name = f"$library{len(libraries)}"
-                libraries.append(f'import * as {name} from "{_relative(path, entry)}";\n')
+                libraries.append(f'import * as {name} from "{_make_relative_import(path, entry)}";\n')
             else:
                 function = _wrap_module(path, scripts[path], lambda one: name_of(one, (*importers, path)))
                 name = f"$module{len(functions)}"
@@ -51,7 +51,7 @@ def bundle_modules(scripts: Mapping[str, str], entry: str) -> str:
     return "".join((*libraries, *functions))
 
 
-def _relative(path: str, to: str) -> str:
+def _make_relative_import(path: str, to: str) -> str:
     return f"./{posixpath.relpath(path, posixpath.dirname(to))}"
 
 

@@ -38,7 +38,7 @@ def prepare_adoption(
     this function as the `check` of `read_project`. The last arguments are the flags of ``stack deploy``. Raises
     ClientError.
     """
-    from api.formats.compose.loader.built_images import name_image
+    from api.formats.compose.loader.built_images import get_service_image_name
     from consensus.model.cluster_image import tagged
 
     services = dict(project.document["services"])
@@ -59,13 +59,15 @@ def prepare_adoption(
         running = inputs["images"].get(name)
         if build or not (running and service.get("build")) or service.get("pull_policy") in ("build", "always"):
             continue
-        if not service.get("image") or tagged(name_image(project.name, name, service)) == tagged(running):
+        if not service.get("image") or tagged(get_service_image_name(project.name, name, service)) == tagged(running):
             services[name] = {key: value for key, value in service.items() if key != "build"} | {"image": running}
             report(Notice(f"{name} keeps its running image; --build, or the next deploy, builds it"))
     request = {
         "allow_disconnect": allow_disconnect,
         "directory": str(folder),
-        "built_images": [name_image(project.name, name, each) for name, each in services.items() if each.get("build")],
+        "built_images": [
+            get_service_image_name(project.name, name, each) for name, each in services.items() if each.get("build")
+        ],
         "files": sorted(make_relative(Path(os.path.abspath(each)), folder) for each in project.files),
         "env_files": [make_relative(Path(os.path.abspath(each)), folder) for each in env_files],
     }
@@ -73,7 +75,7 @@ def prepare_adoption(
     return replace(project, document={**project.document, "services": services}, adoption=request, shared_paths=shared)
 
 
-def add_folders(project: Project) -> Project:
+def add_folders_to_adoption(project: Project) -> Project:
     """Add the project's mounted folders to its adoption request, so that the node can match them by path."""
     if project.adoption is None:
         return project
@@ -82,7 +84,7 @@ def add_folders(project: Project) -> Project:
     return replace(project, adoption={**project.adoption, "folders": folders})
 
 
-def report_plan(response: Mapping[str, Any], report: Report) -> None:
+def report_adoption_plan(response: Mapping[str, Any], report: Report) -> None:
     """Report the adoption plan from a dry-run response, if it contains one."""
     if (plan := response.get("adoption")) is None:
         return

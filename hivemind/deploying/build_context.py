@@ -63,7 +63,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
         def refuse(error: OSError) -> None:
             name = make_relative(Path(error.filename), self.folder)
             is_ignored = self.ignored.ignores(name) and not self.ignored.has_exception_in(name)
-            is_unwanted = is_ignored or not _is_used(name, sources)
+            is_unwanted = is_ignored or not _is_used_by_dockerfile(name, sources)
             is_harmless = isinstance(error, FileNotFoundError) or (isinstance(error, PermissionError) and is_unwanted)
             if name == "." or not is_harmless:
                 raise error
@@ -75,7 +75,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
             withheld.update(prefix + name for name in folders if self.ignored.ignores(prefix + name))
             for name in sorted([*folders, *names]):
                 path, name = Path(place, name), prefix + name
-                if self.ignored.ignores(name) or (_is_unreadable(path) and not _is_used(name, sources)):
+                if self.ignored.ignores(name) or (_is_unreadable(path) and not _is_used_by_dockerfile(name, sources)):
                     continue
                 for parent in map(str, reversed(PurePosixPath(name).parents)) if withheld else ():
                     if parent in withheld:
@@ -92,7 +92,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
 
     def write(self, write: Callable[[bytes], None]) -> None:
         """Pass the tar archive to `write` in chunks. Raises OSError, and any error from `write`."""
-        sink = cast(Any, _Sink(write))
+        sink = cast(Any, _CallbackWriter(write))
         with tarfile.open(fileobj=sink, mode="w|", bufsize=CHUNK_BYTES, format=tarfile.PAX_FORMAT) as tar:
             # Start with a plain directory entry. Builders inspect the first header to distinguish an archive from a
             # Dockerfile, and recognise only the simplest kind.
@@ -103,7 +103,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
                 add_dockerfile(tar, self.dockerfile, self.added)
             for name, path in self.list_files():
                 with suppress(FileNotFoundError):
-                    _add_file(tar, name, path)
+                    _add_tar_entry(tar, name, path)
 
     @asynccontextmanager
     async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -130,7 +130,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
                 yield receive
 
 
-def _is_used(name: str, sources: Iterable[str]) -> bool:
+def _is_used_by_dockerfile(name: str, sources: Iterable[str]) -> bool:
     """Return whether any of a Dockerfile's `sources` may match the path `name`, or a path above or below it."""
     for source in sources:
         for wanted, part in zip(posixpath.normpath(f"/{source}").strip("/").split("/"), name.split("/"), strict=False):
@@ -164,7 +164,7 @@ def _digest_file(path: Path) -> tuple[int, bytes]:
     return mode, os.fsencode(path.readlink()) if stat.S_ISLNK(mode) else b""
 
 
-def _add_file(tar: tarfile.TarFile, name: str, path: Path) -> None:
+def _add_tar_entry(tar: tarfile.TarFile, name: str, path: Path) -> None:
     """Add a file, symlink or directory entry, without recursing.
 
     If FileNotFoundError is raised, nothing was added.
@@ -182,7 +182,7 @@ def _add_file(tar: tarfile.TarFile, name: str, path: Path) -> None:
         tar.addfile(entry, file if entry.isreg() else None)
 
 
-class _Sink:
+class _CallbackWriter:
     def __init__(self, write: Callable[[bytes], None]) -> None:
         self._write = write
 
@@ -199,7 +199,7 @@ def find_dockerfile(folder: Path, dockerfile: str | None = None) -> Path:
     return path
 
 
-def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> BuildContext:
+def read_build_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> BuildContext:
     """Return the build context in `folder`.
 
     As in compose files, `dockerfile` is relative to it. Raises InvalidInput.
@@ -207,14 +207,14 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
     if not folder.is_dir():
         raise InvalidInput(f"{folder}: expected the directory with the files of the image")
     if inline is not None:
-        ignored = _read_rules(
+        ignored = _read_ignore_rules(
             folder / IGNORE_FILE, more=DEFAULT_DOCKERIGNORE if inline.startswith(GENERATED_MARKER) else ""
         )
         return BuildContext(folder=folder, dockerfile="Dockerfile.inline", added=inline.encode(), ignored=ignored)
     path = find_dockerfile(folder, dockerfile)
     if not path.is_file():
         raise InvalidInput(f"{path}: there is no such Dockerfile")
-    ignored = _read_rules(path.with_name(f"{path.name}{IGNORE_FILE}"), folder / IGNORE_FILE)
+    ignored = _read_ignore_rules(path.with_name(f"{path.name}{IGNORE_FILE}"), folder / IGNORE_FILE)
     # Resolve symlinks, because their targets may not be in the archive.
     name, data = make_relative(path.resolve(), folder.resolve()), path.read_bytes()
     is_outside = name.startswith("../") or os.path.isabs(name)
@@ -228,7 +228,7 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
     return BuildContext(folder=folder, dockerfile=name, added=data, ignored=ignored)
 
 
-def _read_rules(*paths: Path, more: str = "") -> IgnoreRules:
+def _read_ignore_rules(*paths: Path, more: str = "") -> IgnoreRules:
     """Parse the first of the ignore files `paths` that exists. Raises InvalidInput."""
     for path in filter(Path.is_file, paths):
         try:

@@ -20,7 +20,7 @@ PREBUILD_ADVICE = "build the image elsewhere, push it to a registry, and replace
 _MAX_KEY_BYTES = 16 * 1024
 
 
-def check_keys(place: str, given: Mapping[str, Any], project: Project) -> None:
+def reject_unsupported_build_keys(place: str, given: Mapping[str, Any], project: Project) -> None:
     """Raise InvalidInput for build keys that need privileges or the user's machine, or that Compose rejects."""
     if given.get("privileged"):
         raise InvalidInput(f"{place}.privileged: nodes run no privileged build steps; remove it, or {PREBUILD_ADVICE}")
@@ -42,7 +42,7 @@ def check_keys(place: str, given: Mapping[str, Any], project: Project) -> None:
             )
 
 
-def list_ignored(place: str, given: Mapping[str, Any]) -> Iterator[str]:
+def list_ignored_key_warnings(place: str, given: Mapping[str, Any]) -> Iterator[str]:
     """Yield a warning for each build key that has no effect.
 
     The Compose specification allows builders to ignore unsupported cache types.
@@ -51,8 +51,8 @@ def list_ignored(place: str, given: Mapping[str, Any]) -> Iterator[str]:
         yield f"{place}.dockerfile: ignored beside dockerfile_inline; docker compose refuses both together"
     for entry in given.get("cache_from") or ():
         if not _find_cache_image(entry):
-            yield f"{place}.cache_from: type={_parse_cache(entry).get('type', '')} is ignored: nodes read only images"
-    if any(_parse_cache(entry).get("type") != "inline" for entry in given.get("cache_to") or ()):
+            yield f"{place}.cache_from: type={_parse_cache_entry(entry).get('type', '')} is ignored: nodes read only images"
+    if any(_parse_cache_entry(entry).get("type") != "inline" for entry in given.get("cache_to") or ()):
         yield f"{place}.cache_to: ignored: the node that builds keeps its cache"
     if given.get("isolation", "default") not in ("default", ""):
         yield f"{place}.isolation: ignored: it is for Windows containers"
@@ -63,7 +63,7 @@ def list_ignored(place: str, given: Mapping[str, Any]) -> Iterator[str]:
         yield f"{place}.secrets: uid, gid and mode are ignored, as under docker compose; set them in `RUN --mount`"
 
 
-def parse_options(place: str, service: Mapping[str, Any], report: Report) -> dict[str, Any]:
+def parse_build_options(place: str, service: Mapping[str, Any], report: Report) -> dict[str, Any]:
     """Convert a service's `build` to the fields of `runtime.engine.image_build.BuildOptions`.
 
     Raises InvalidInput.
@@ -76,7 +76,7 @@ def parse_options(place: str, service: Mapping[str, Any], report: Report) -> dic
     if network not in ("default", "host", "none"):
         raise InvalidInput(f"{place}.network: expected default, host or none, as under docker compose, got {network}")
     args = {key: value for key, value in (given.get("args") or {}).items() if value is not None}
-    if any(_parse_cache(entry).get("type") == "inline" for entry in given.get("cache_to") or ()):
+    if any(_parse_cache_entry(entry).get("type") == "inline" for entry in given.get("cache_to") or ()):
         args["BUILDKIT_INLINE_CACHE"] = "1"
     size = given.get("shm_size")
     options = {
@@ -106,14 +106,14 @@ def _choose_platforms(place: str, listed: list[str], own: str | None) -> list[st
     return [own]
 
 
-def _parse_cache(entry: str) -> dict[str, str]:
+def _parse_cache_entry(entry: str) -> dict[str, str]:
     if "=" not in entry:
         return {"type": "registry", "ref": entry}
     return {key.strip(): value for key, _, value in (field.partition("=") for field in entry.split(","))}
 
 
 def _find_cache_image(entry: str) -> str:
-    fields = _parse_cache(entry)
+    fields = _parse_cache_entry(entry)
     return fields.get("ref", "") if fields.get("type") == "registry" else ""
 
 

@@ -15,19 +15,29 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import is_remote, name_image
+from api.formats.compose.loader.built_images import get_service_image_name, is_remote_context
 from api.formats.compose.loader.references import has_reference
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.stack_build import SECRETS_ARGUMENT
-from hivemind.deploying.build_context import BuildContext, read_context
-from hivemind.deploying.build_keys import check_keys, list_ignored, parse_options, read_credentials
+from hivemind.deploying.build_context import BuildContext, read_build_context
+from hivemind.deploying.build_keys import (
+    list_ignored_key_warnings,
+    parse_build_options,
+    read_credentials,
+    reject_unsupported_build_keys,
+)
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.git_contexts import GitClones
 from hivemind.deploying.image_build import run_build
 from hivemind.deploying.services import list_with_dependencies
-from runtime.builds.base_images import list_context_sources, list_needed_images, list_open_arguments, replace_images
+from runtime.builds.base_images import (
+    list_args_without_default,
+    list_context_sources,
+    list_needed_images,
+    replace_images,
+)
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -90,7 +100,7 @@ def list_builds(
     # If several services share an image, prefer a selected service to build it.
     for name in (*(services or ()), *defined):
         if given := defined[name].get("build"):
-            for image in (name_image(project.name, name, defined[name]), *(given.get("tags") or ())):
+            for image in (get_service_image_name(project.name, name, defined[name]), *(given.get("tags") or ())):
                 builders.setdefault(tagged(image), name)
     clones = GitClones(stack, report)
     builds: dict[str, ServiceBuild] = {}
@@ -99,7 +109,7 @@ def list_builds(
         if (name := waiting.popleft()) in seen:
             continue
         seen.add(name)
-        build = _read_build(project, name, clones, report, build_args)
+        build = _read_service_build(project, name, clones, report, build_args)
         if build is not None and builds.setdefault(build.names[0], build) is build:
             waiting += [builders[base] for base in build.bases if base in builders]
     return _sort_builds(list(builds.values()), defined)
@@ -123,7 +133,7 @@ def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) ->
     return done
 
 
-def _read_build(
+def _read_service_build(
     project: Project, name: str, clones: GitClones, report: Report, build_args: Mapping[str, str]
 ) -> ServiceBuild | None:
     """Return the build of the service `name`; None if it has none. Raises DeployError."""
@@ -131,21 +141,24 @@ def _read_build(
     given = service.get("build")
     if not given:
         return None
-    place, image = f"services.{name}.build", name_image(project.name, name, service)
+    place, image = f"services.{name}.build", get_service_image_name(project.name, name, service)
     address, commit = str(given.get("context", ".")), ""
-    if not is_remote(address) and not Path(address).is_dir() and service.get("image"):
+    if not is_remote_context(address) and not Path(address).is_dir() and service.get("image"):
         report(DeployWarning(f"{place}: there is no {address}, so {image} comes from its registry"))
         return None
-    check_keys(place, given, project)
-    for warning in list_ignored(place, given):
+    reject_unsupported_build_keys(place, given, project)
+    for warning in list_ignored_key_warnings(place, given):
         report(DeployWarning(warning))
-    options, (named, folders) = parse_options(place, service, report), _parse_named_contexts(place, given, project)
-    if is_remote(address):
+    options, (named, folders) = (
+        parse_build_options(place, service, report),
+        _parse_named_contexts(place, given, project),
+    )
+    if is_remote_context(address):
         context, commit = clones.read_context(place, given)
     else:
-        context = read_context(Path(address), given.get("dockerfile"), inline=given.get("dockerfile_inline"))
+        context = read_build_context(Path(address), given.get("dockerfile"), inline=given.get("dockerfile_inline"))
     dockerfile, args = context.read_dockerfile(), options.get("args", {})
-    if declared := build_args.keys() & list_open_arguments(dockerfile, args, options.get("target", "")):
+    if declared := build_args.keys() & list_args_without_default(dockerfile, args, options.get("target", "")):
         args = options["args"] = {name: build_args[name] for name in sorted(declared)} | args
     if named:
         # The engine API does not support named contexts, so substitute the images in the Dockerfile.
@@ -205,7 +218,7 @@ def _parse_named_contexts(
             continue
         if (other := match["service"]) is not None and other not in services:
             raise InvalidInput(f"{where}: there is no service {other!r}, or none of its profiles is chosen")
-        images[name] = match["image"] or name_image(project.name, other, services[other])
+        images[name] = match["image"] or get_service_image_name(project.name, other, services[other])
     return images, folders
 
 
@@ -215,11 +228,11 @@ def _read_named_context(place: str, address: str, sources: Sequence[str], clones
     Raises DeployError.
     """
     inline = f"FROM scratch\nCOPY {json.dumps([*sources, '/'])}\n"
-    if is_remote(address):
+    if is_remote_context(address):
         return clones.read_context(place, {"context": address, "dockerfile_inline": inline})[0]
     if not Path(address).is_dir():
         raise InvalidInput(f"{place}: there is no directory {address}")
-    return read_context(Path(address), inline=inline)
+    return read_build_context(Path(address), inline=inline)
 
 
 def find_outdated(
@@ -240,7 +253,7 @@ def find_outdated(
             yield build
 
 
-def build_all(connection: Connection, builds: Collection[ServiceBuild], report: Report) -> None:
+def build_images(connection: Connection, builds: Collection[ServiceBuild], report: Report) -> None:
     """Build the images in order, running identical builds only once. Raises DeployError if a build fails."""
     digests = {name: row["digest"] for name, row in _fetch_available_images(connection).items()}
     groups: dict[str, list[ServiceBuild]] = {}
@@ -264,7 +277,7 @@ def _fetch_available_images(connection: Connection) -> dict[str, Any]:
     return {row["name"]: row for row in rows if row.get("status", "available") == "available"}
 
 
-def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:
+def replace_builds_with_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Project:
     """Return `project` with each `build` replaced by the name of its image.
 
     Images that are still `pending` get a placeholder digest, so that the cluster can validate the project before they
@@ -274,7 +287,7 @@ def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Proj
     services = {}
     for name, service in project.document["services"].items():
         if service.get("build"):
-            image = name_image(project.name, name, service)
+            image = get_service_image_name(project.name, name, service)
             service = {key: value for key, value in service.items() if key != "build"}
             service["image"] = f"{image}@{_PLACEHOLDER_DIGEST}" if tagged(image) in not_built else image
             if service.get("pull_policy") == "build":
@@ -284,7 +297,9 @@ def add_images(project: Project, pending: Collection[ServiceBuild] = ()) -> Proj
 
 
 def mark_unbuilt_images(plan: Mapping[str, Any]) -> None:
-    """Replace the placeholder digests from `add_images` with "(to be built)" in a dry-run response, in place."""
+    """Replace the placeholder digests from `replace_builds_with_images` with "(to be built)" in a dry-run response, in
+    place.
+    """
     for field in (field for change in plan["objects"] for field in change.get("fields") or ()):
         if field["new"] is not None:
             field["new"] = field["new"].replace(f"@{_PLACEHOLDER_DIGEST}", " (to be built)")

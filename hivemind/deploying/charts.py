@@ -12,7 +12,7 @@ from api.formats.text_files import decode_file
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.errors import InvalidInput
-from hivemind.deploying.events import Report, ignore
+from hivemind.deploying.events import Report, ignore_event
 from hivemind.deploying.input_files import URL_PREFIXES, download, read
 from hivemind.deploying.sops import Keyring
 
@@ -23,7 +23,7 @@ def send(
     path: str,
     body: dict[str, Any] | None = None,
     *,
-    report: Report = ignore,
+    report: Report = ignore_event,
     **query: Any,
 ) -> dict[str, Any]:
     """Send a request and return the response data. Raises ClientError.
@@ -32,17 +32,17 @@ def send(
     gets a warning.
     """
     from hivemind.client import ApiError
-    from hivemind.deploying.older_nodes import drop_decrypted
+    from hivemind.deploying.older_nodes import drop_unsupported_decrypted
 
     try:
         return dict(connection.ask(lambda client: client.request(method, path, body=body, params=query)).data)
     except ApiError as error:
-        if (plain := drop_decrypted(body or {}, error, report)) is None:
+        if (plain := drop_unsupported_decrypted(body or {}, error, report)) is None:
             raise
     return send(connection, method, path, plain, **query)
 
 
-def make_source(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+def make_chart_fields(chart: str, options: dict[str, Any]) -> dict[str, Any]:
     """Return the request fields that identify a chart. A local file or folder is included as an archive.
 
     Raises InvalidInput.
@@ -88,7 +88,7 @@ def load_values(file: str, keyring: Keyring | None = None) -> dict[str, Any]:
     return values
 
 
-def describe_decrypted(keyring: Keyring) -> dict[str, Any]:
+def make_decrypted_field(keyring: Keyring) -> dict[str, Any]:
     """Return the request field that lists the values decrypted by `load_values`, or an empty dict."""
     from api.formats import go_yaml
 

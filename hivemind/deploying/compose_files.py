@@ -11,24 +11,24 @@ from hivemind.deploying.generated_project import is_application_folder
 from hivemind.deploying.input_files import read
 
 
-def list_default_files(environment: Mapping[str, str]) -> list[Path]:
+def find_default_compose_files(environment: Mapping[str, str]) -> list[Path]:
     """Find the default compose files as docker compose does, or return an empty list.
 
     COMPOSE_FILE, from the environment or .env, comes first. Otherwise use compose.yaml and its override file, from the
     current directory or a parent.
     """
-    from api.formats.compose.loader.loading import find_files_in, read_project_variables
+    from api.formats.compose.loader.loading import find_compose_files, read_project_variables
 
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
     if given := variables.get("COMPOSE_FILE"):
         return [Path(part) for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR", os.pathsep))]
     for folder in (Path.cwd(), *Path.cwd().parents):
-        if found := find_files_in(folder):
+        if found := find_compose_files(folder):
             return found
     return []
 
 
-def resolve_stack(name: str) -> str:
+def resolve_stack_name(name: str) -> str:
     """Resolve a stack argument to a stack name.
 
     ``.`` means the project in the current directory, and a file name such as ``shop.yaml`` means the project that this
@@ -40,24 +40,24 @@ def resolve_stack(name: str) -> str:
     from api.formats.compose.loader.loading import find_project_name
 
     try:
-        if files := list_default_files(os.environ) if name == "." else [Path(name)]:
+        if files := find_default_compose_files(os.environ) if name == "." else [Path(name)]:
             return find_project_name(files, read=read, environment=os.environ)
     except ComposeError as error:
         raise InvalidInput(str(error)) from None
     if not is_application_folder(Path.cwd()):
         raise InvalidInput("there is no compose.yaml in this directory, and no project to build; name the stack")
-    return name_folder(Path.cwd())
+    return derive_stack_name(Path.cwd())
 
 
 def has_project() -> bool:
     """Return whether the current directory has a project, so that ``.`` can be used as a stack name."""
-    return bool(list_default_files(os.environ)) or is_application_folder(Path.cwd())
+    return bool(find_default_compose_files(os.environ)) or is_application_folder(Path.cwd())
 
 
-def name_folder(folder: Path) -> str:
+def derive_stack_name(folder: Path) -> str:
     """Derive a stack name from a folder that has no compose file. Raises InvalidInput."""
-    from api.formats.compose.loader.loading import derive_name
+    from api.formats.compose.loader.loading import derive_project_name
 
-    if not (name := derive_name(folder)):
+    if not (name := derive_project_name(folder)):
         raise InvalidInput(f"the name of the directory {folder} has no letter from a to z or digit; name the stack")
     return name

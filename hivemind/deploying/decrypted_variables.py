@@ -27,7 +27,9 @@ _SHELL_SYNTAX = re.compile(r"""[\s'"\\]""")
 _VARIABLE = re.compile(r"\$\{?(\w+)")
 
 
-def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes], keyring: Keyring) -> Project:
+def add_decrypted_variables(
+    project: Project, folder: Path, contents: Mapping[Path, bytes], keyring: Keyring
+) -> Project:
     """Return `project` with a list of the values that `keyring` decrypted.
 
     `contents` holds the project's files.
@@ -47,15 +49,15 @@ def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes]
         if path in project.files and keyring.decrypted.get(path):
             warnings.append(f"{path}: its decrypted values are not kept secret: move them to an encrypted env file")
             continue
-        for name, value in _list_values(project, data, keyring.decrypted.get(path, [])):
+        for name, value in _list_encrypted_variables(project, data, keyring.decrypted.get(path, [])):
             keyring.on_value(value)
-            is_built = len(value) >= MIN_SECRET_LENGTH and _contains(builds, value)
+            is_built = len(value) >= MIN_SECRET_LENGTH and _document_contains_text(builds, value)
             if is_built:
                 warnings.append(f"the decrypted variable {name} is part of a build, which does not keep it secret")
             # A service's env file may define a different variable with the same name as a project variable.
             is_variable = project.variables.get(name, value) == value
             may_split = is_variable and name in in_command_lines and bool(_SHELL_SYNTAX.search(value))
-            is_split = may_split and not _contains(commands, value)
+            is_split = may_split and not _document_contains_text(commands, value)
             must_stay = (is_variable and name in needed) or name.startswith("COMPOSE_") or is_built or is_split
             entry = {"name": name, "file": Path(os.path.relpath(path, folder)).as_posix(), "keep_in_file": must_stay}
             words = [word for word in commands if word in value] if is_split else []
@@ -63,7 +65,9 @@ def add_decrypted(project: Project, folder: Path, contents: Mapping[Path, bytes]
     return replace(project, decrypted=tuple(decrypted), warnings=(*project.warnings, *dict.fromkeys(warnings)))
 
 
-def _list_values(project: Project, data: bytes, encrypted: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+def _list_encrypted_variables(
+    project: Project, data: bytes, encrypted: list[tuple[str, str]]
+) -> Iterator[tuple[str, str]]:
     """Yield an env file's encrypted variables, parsed as compose does.
 
     SOPS, in contrast, keeps quotes in values.
@@ -83,5 +87,5 @@ def _list_values(project: Project, data: bytes, encrypted: list[tuple[str, str]]
     yield from ((name, value) for name, value in parsed.items() if name in names or "" in names)
 
 
-def _contains(document: Any, text: str) -> bool:
+def _document_contains_text(document: Any, text: str) -> bool:
     return json.dumps(text)[1:-1] in json.dumps(document)

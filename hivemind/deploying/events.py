@@ -40,7 +40,7 @@ Event = DeployWarning | Notice | CloneStarted | BuildStarted | OutputLine
 Report = Callable[[Event], None]
 
 
-def ignore(event: Event) -> None:
+def ignore_event(event: Event) -> None:
     """Discard an event.
 
     Use this `Report` for requests that have no events, or whose events a later request repeats.

@@ -21,13 +21,13 @@ from runtime.volumes.sync.folder_entries import describe_file
 from runtime.volumes.sync.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Folder
+    from api.formats.compose.loader.loading import VolumeFolder
     from hivemind.client import Client
 
 Write = Callable[[bytes], None]
 
 
-def index_folder(folder: Folder) -> FolderIndex:
+def index_folder(folder: VolumeFolder) -> FolderIndex:
     """Index the existing files in the mounted parts of a folder, skipping sockets, pipes and devices.
 
     Raises OSError.
@@ -58,38 +58,38 @@ def index_folder(folder: Folder) -> FolderIndex:
     return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only)
 
 
-async def send_edits(
-    client: Client, name: str, folder: Folder, index: FolderIndex, paths: Collection[str] | None
+async def sync_files_to_volume(
+    client: Client, name: str, folder: VolumeFolder, index: FolderIndex, paths: Collection[str] | None
 ) -> SyncReport:
     """Sync the files `paths` to the volume `name`, or do a dry run if `paths` is None.
 
-    Raises the same errors as `upload`.
+    Raises the same errors as `upload_packed_archive`.
     """
 
     def pack(write: Write) -> None:
         with (
-            io.BufferedWriter(_Pipe(write), CHUNK_BYTES) as sink,
+            io.BufferedWriter(_CallbackWriter(write), CHUNK_BYTES) as sink,
             gzip.GzipFile(fileobj=cast(BinaryIO, sink), mode="wb", compresslevel=1) as packed,
             tarfile.open(fileobj=packed, mode="w|") as tar,
         ):
             data = msgspec.json.encode(index)
-            tar.addfile(_make_member(INDEX, len(data)), io.BytesIO(data))
+            tar.addfile(_make_tar_member(INDEX, len(data)), io.BytesIO(data))
             files = {index.entries[path].content: path for path in paths or () if index.entries[path].kind == "file"}
             for digest, path in files.items():
                 with (folder.path / path).open("rb") as file:
-                    tar.addfile(_make_member(digest, os.fstat(file.fileno()).st_size), file)
+                    tar.addfile(_make_tar_member(digest, os.fstat(file.fileno()).st_size), file)
 
-    answer = await upload(client, f"/volumes/{path_part(name)}/sync", pack, dry_run=paths is None)
+    answer = await upload_packed_archive(client, f"/volumes/{path_part(name)}/sync", pack, dry_run=paths is None)
     return msgspec.convert(answer, SyncReport)
 
 
-def _make_member(name: str, size: int) -> tarfile.TarInfo:
+def _make_tar_member(name: str, size: int) -> tarfile.TarInfo:
     member = tarfile.TarInfo(name)
     member.size = size
     return member
 
 
-class _Pipe(io.RawIOBase):
+class _CallbackWriter(io.RawIOBase):
     def __init__(self, write: Write) -> None:
         self._write = write
 
@@ -101,7 +101,7 @@ class _Pipe(io.RawIOBase):
         return len(data)
 
 
-async def upload(client: Client, path: str, pack: Callable[[Write], None], **params: Any) -> Any:
+async def upload_packed_archive(client: Client, path: str, pack: Callable[[Write], None], **params: Any) -> Any:
     """Run `pack` in a worker thread, stream its output in a PUT request, and return the response data.
 
     Raises ClientError or OSError.

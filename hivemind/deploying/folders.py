@@ -23,13 +23,13 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
-from hivemind.deploying.folder_archives import Write, index_folder, send_edits, upload
+from hivemind.deploying.folder_archives import Write, index_folder, sync_files_to_volume, upload_packed_archive
 from runtime.portable_files import make_relative
 from runtime.volumes.archives import archive
 from runtime.volumes.sync.folder_plan import ROOT, FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Folder, Project
+    from api.formats.compose.loader.loading import Project, VolumeFolder
     from hivemind.client import Client
 
 ALL_NODES = "*"
@@ -41,7 +41,7 @@ _MAX_LISTED_FILES = 10
 class FolderEdits(Struct, frozen=True):
     """The differences between a local folder and its volume."""
 
-    folder: Folder
+    folder: VolumeFolder
     index: FolderIndex
     report: SyncReport
     choices: ConflictChoices
@@ -56,7 +56,7 @@ class FolderEdits(Struct, frozen=True):
         return not self.report.complete or any(is_within(path, [part]) for path in paths)
 
 
-def check_choices(project: Project, choices: ConflictChoices) -> None:
+def validate_conflict_choices(project: Project, choices: ConflictChoices) -> None:
     """Raise InvalidInput if an --overwrite or --keep path is unrelated to every mounted folder."""
     for option, paths in (("--overwrite", choices.overwrite), ("--keep", choices.keep)):
         for path in paths:
@@ -64,7 +64,7 @@ def check_choices(project: Project, choices: ConflictChoices) -> None:
                 raise InvalidInput(f"{option}: expected a path of the project that is in a volume, got {path}")
 
 
-def _list_overlapping_paths(paths: Sequence[Path], folder: Folder) -> list[str]:
+def _list_overlapping_paths(paths: Sequence[Path], folder: VolumeFolder) -> list[str]:
     """Return the local `paths` that overlap with `folder`, made relative to it."""
     top, related = Path(os.path.abspath(folder.path)), []
     for path in (Path(os.path.abspath(each)) for each in paths):
@@ -89,7 +89,7 @@ async def compare_folders(
         ClientError: the server does not respond.
     """
     found = {}
-    mounted = {mount["source"] for _, mount in _list_mounts(project)}
+    mounted = {mount["source"] for _, mount in _list_folder_mounts(project)}
     for name, folder in project.folders.items():
         if name not in mounted:
             continue
@@ -109,13 +109,15 @@ async def compare_folders(
                 overwrite=_list_overlapping_paths(choices.overwrite, folder),
                 keep=_list_overlapping_paths(choices.keep, folder),
             )
-            found[name] = FolderEdits(folder, index, await send_edits(client, name, folder, index, None), choices)
+            found[name] = FolderEdits(
+                folder, index, await sync_files_to_volume(client, name, folder, index, None), choices
+            )
         except (OSError, ApiError) as error:
             report(DeployWarning(f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"))
             continue
-        for warning in _describe_differences(name, found[name]):
+        for warning in _describe_skipped_edits(name, found[name]):
             report(DeployWarning(warning))
-    for name, mount in _list_mounts(project):
+    for name, mount in _list_folder_mounts(project):
         is_global = (project.document["services"][name].get("deploy") or {}).get("mode") == "global"
         folder = project.folders[mount["source"]]
         if is_global and not folder.on_all_nodes and _has_files(folder):
@@ -127,7 +129,7 @@ async def compare_folders(
     return found
 
 
-def _describe_differences(name: str, edits: FolderEdits) -> Iterator[str]:
+def _describe_skipped_edits(name: str, edits: FolderEdits) -> Iterator[str]:
     top, sync = edits.folder.path, edits.report
     if sync.conflicts:
         yield (
@@ -173,7 +175,7 @@ def _format_path(path: Path) -> str:
 
 def refuse_stale_mounts(project: Project, edits: Mapping[str, FolderEdits]) -> None:
     """Raise DeployError if sync conflicts would leave a service with outdated files that it only reads."""
-    for name, mount in _list_mounts(project):
+    for name, mount in _list_folder_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
         if found is None or not found.report.conflicts or not found.touch(part):
             continue
@@ -189,14 +191,14 @@ def list_services_to_restart(project: Project, edits: Mapping[str, FolderEdits])
     Their containers are replaced, as they would be after a config change.
     """
     readers = set()
-    for name, mount in _list_mounts(project):
+    for name, mount in _list_folder_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
         if found is not None and found.changes_files and found.touch(part):
             readers |= {name.lower()} if mount.get("read_only") or (found.folder.path / part).is_file() else set()
     return readers
 
 
-def _list_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
+def _list_folder_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
     """Yield (service name, mount) for each mount of one of `project.folders`."""
     for name, service in project.document["services"].items():
         for mount in service.get("volumes", ()):
@@ -222,11 +224,11 @@ async def copy_edits(client: Client, edits: Mapping[str, FolderEdits], report: R
             report(Notice(f"stopping the containers that write to volume {name}, to replace the database {path}"))
         paths = each.report.copied if each.report.complete else each.index.entries
         try:
-            sync = await send_edits(client, name, each.folder, each.index, paths)
+            sync = await sync_files_to_volume(client, name, each.folder, each.index, paths)
         except OSError as error:
             raise DeployError(f"{each.folder.path}: {error}") from error
         if sync.conflicts:
-            raise DeployError(next(_describe_differences(name, replace(each, report=sync))))
+            raise DeployError(next(_describe_skipped_edits(name, replace(each, report=sync))))
         if sync.kept:
             report(Notice(f"volume {name}: {sync.kept}"))
 
@@ -242,7 +244,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
         DeployError: a file cannot be read.
     """
     homes, filled = dict(present), set()
-    mounted = {mount["source"] for _, mount in _list_mounts(project)}
+    mounted = {mount["source"] for _, mount in _list_folder_mounts(project)}
     for name, folder in project.folders.items():
         if name not in mounted or homes.get(name) or not _is_worth_copying(project, name):
             continue
@@ -252,10 +254,10 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
         try:
             if homes.get(name) == ALL_NODES:
                 index = await trio.to_thread.run_sync(index_folder, folder)
-                await send_edits(client, name, folder, index, index.entries)
+                await sync_files_to_volume(client, name, folder, index, index.entries)
             else:
                 homes[name] = await _fill_volume(
-                    client, name, folder, report, node=_find_sibling_node(project, name, homes)
+                    client, name, folder, report, node=_find_co_mounted_volume_node(project, name, homes)
                 )
         except BaseException as error:
             if name not in present:
@@ -270,7 +272,7 @@ async def fill_volumes(client: Client, project: Project, present: Mapping[str, s
     return filled
 
 
-async def _create_volume(client: Client, project: Project, name: str, folder: Folder) -> bool:
+async def _create_volume(client: Client, project: Project, name: str, folder: VolumeFolder) -> bool:
     """Create the volume for a folder, and return whether it exists on all nodes. Raises ClientError."""
     stack = project.name
     body = {"name": name, "namespace": stack, "labels": {LABEL: stack, FOLDER_LABEL: "true"}}
@@ -291,14 +293,14 @@ def _describe_copying(project: Project, name: str, *, on_all_nodes: bool) -> str
     copying = f"copying {', '.join(map(_format_path, _list_mounted_paths(project.folders[name])))} to volume {name}"
     if on_all_nodes:
         return f"{copying}, which every node can mount"
-    services = ", ".join(dict.fromkeys(each for each, mount in _list_mounts(project) if mount["source"] == name))
+    services = ", ".join(dict.fromkeys(each for each, mount in _list_folder_mounts(project) if mount["source"] == name))
     return (
         f"{copying}; all replicas of {services} will run on the volume's node, and wait while that node is down, unless"
         " the file has `x-hivemind: {copies: 2}` at its top"
     )
 
 
-def _list_mounted_paths(folder: Folder) -> Collection[Path]:
+def _list_mounted_paths(folder: VolumeFolder) -> Collection[Path]:
     return [folder.path] if "" in folder.parts else [folder.path / part for part in sorted(folder.parts)]
 
 
@@ -306,7 +308,7 @@ def _is_worth_copying(project: Project, name: str) -> bool:
     return _has_files(project.folders[name]) or _is_owned_by_service_user(project, name)
 
 
-def _has_files(folder: Folder) -> bool:
+def _has_files(folder: VolumeFolder) -> bool:
     """Return whether a folder contains any files. An unreadable folder counts as containing files."""
     return any(
         path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
@@ -323,14 +325,14 @@ def _is_owned_by_service_user(project: Project, name: str) -> bool:
     services = project.document["services"]
     users = {
         str(services[each].get("user")).partition(":")[0]
-        for each, mount in _list_mounts(project)
+        for each, mount in _list_folder_mounts(project)
         if mount["source"] == name
     }
     owners = {str(path.stat().st_uid) for path in _list_mounted_paths(project.folders[name]) if path.is_dir()}
     return bool(users & owners - {"0"})
 
 
-def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
+def _find_co_mounted_volume_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
     """Return the node of another volume that is mounted together with the volume `name`, or None.
 
     All volumes of a container must be on the same node.
@@ -344,7 +346,7 @@ def _find_sibling_node(project: Project, name: str, homes: Mapping[str, str | No
     return None
 
 
-async def _fill_volume(client: Client, name: str, folder: Folder, report: Report, *, node: str | None) -> str:
+async def _fill_volume(client: Client, name: str, folder: VolumeFolder, report: Report, *, node: str | None) -> str:
     """Copy a folder to an empty volume, and return the volume's node."""
     is_whole = "" in folder.parts
 
@@ -354,11 +356,11 @@ async def _fill_volume(client: Client, name: str, folder: Folder, report: Report
                 raise archive.ArchiveError("a file changed while it was read")
 
     params = {} if node is None else {"node": node}
-    answer = await upload(client, f"/volumes/{path_part(name)}/restore", pack, **params)
+    answer = await upload_packed_archive(client, f"/volumes/{path_part(name)}/restore", pack, **params)
     try:
         # After a full copy, this sync only records the baseline against which later deploys detect edits.
         index = await trio.to_thread.run_sync(index_folder, folder)
-        await send_edits(client, name, folder, index, () if is_whole else index.entries)
+        await sync_files_to_volume(client, name, folder, index, () if is_whole else index.entries)
     except (OSError, ApiError) as error:
         if not is_whole:
             raise

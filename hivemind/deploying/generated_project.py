@@ -28,7 +28,7 @@ def is_application_folder(folder: Path) -> bool:
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
 
 
-def generate(
+def generate_compose_project(
     stack: str,
     folder: Path,
     read: Callable[[Path], bytes],
@@ -68,27 +68,30 @@ def generate(
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
 
 
-def describe_guesses(stack: str, generated: GeneratedProject, settings: StackBuild) -> list[str]:
+def describe_detected_settings(stack: str, generated: GeneratedProject, settings: StackBuild) -> list[str]:
     """Return lines that show the build settings, whether each was detected or set, and how to correct them."""
-    from api.formats.detection.generation import name_set_command
+    from api.formats.detection.generation import format_build_settings_command
 
     recipe, port = generated.recipe, generated.port
     lines = [f"detected: {recipe.summary}{'' if port is None else f'; service web listens on port {port}'}"]
-    for field, value in asdict(recipe.describe_build()).items():
+    for field, value in asdict(recipe.to_build_settings()).items():
         if isinstance(value, str):
             origin = "detected" if getattr(settings, field) is None else "set"
             lines.append(f"  --{field.replace('_', '-')} {shlex.quote(value[:200])} ({origin})")
     lines += [f"  --system-package {name} (set)" for name in settings.system_packages]
     lines += [f"  build secrets: {', '.join(recipe.secrets)}"] * bool(recipe.secrets)
-    return [*lines, f"  to correct a value, give its flag to `{name_set_command(stack)}`, and deploy again"]
+    return [
+        *lines,
+        f"  to correct a value, give its flag to `{format_build_settings_command(stack)}`, and deploy again",
+    ]
 
 
 def advise_failed_build(stack: str, generated: GeneratedProject) -> str:
     """Return a hint that lists the variables withheld from a failed build, or "" if there are none."""
-    from api.formats.detection.generation import name_env_command
+    from api.formats.detection.generation import format_build_secret_command
     from api.formats.detection.recipe import join_names
 
-    advice = f"if it needs one, run `{name_env_command(stack)} NAME`"
+    advice = f"if it needs one, run `{format_build_secret_command(stack)} NAME`"
     return f"the build did not get {join_names(generated.withheld, 30)}; {advice}" if generated.withheld else ""
 
 
@@ -96,19 +99,19 @@ def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) 
     """Return a warning for each `unset` database URL variable that the application's code reads."""
     from api.formats.detection.database_use import find_database_variables
     from api.formats.detection.folder import Folder
-    from consensus.model.missing_database import URL_ENGINES, advise_database
+    from consensus.model.missing_database import URL_ENGINES, advise_adding_database
 
     found = find_database_variables(Folder(folder)) if unset else {}
     # Code often accepts several names for one database.
     provided = {URL_ENGINES[name] for name in found if name not in unset}
     return [
-        f"{file} reads {name}, which is not set; {advise_database(stack, name)}"
+        f"{file} reads {name}, which is not set; {advise_adding_database(stack, name)}"
         for name, file in found.items()
         if URL_ENGINES[name] not in provided
     ]
 
 
-def require_application(folder: Path) -> None:
+def reject_chart_or_manifests(folder: Path) -> None:
     """Raise InvalidInput if the folder holds a Helm chart or Kubernetes manifests, which need other commands."""
     from api.formats.detection.folder import DetectionError, Folder
     from api.formats.detection.formats import detect_format
@@ -123,14 +126,14 @@ def require_application(folder: Path) -> None:
         raise InvalidInput("this directory has manifests, and no compose.yaml: use `hivemind apply -f .`")
 
 
-def warn_of_env_file(stack: str, values: Mapping[str, str], names: Collection[str]) -> list[str]:
+def list_env_file_warnings(stack: str, values: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Return the warning that lists the variables which a deploy takes from ``.env``."""
-    from api.formats.detection.generation import describe_env_file
+    from api.formats.detection.generation import warn_about_env_file
 
-    return describe_env_file(values, names, stack)
+    return warn_about_env_file(values, names, stack)
 
 
-def warn_of_development_file(
+def list_dev_compose_warnings(
     folder: Path, read: Callable[[Path], bytes], files: Sequence[Path], document: Mapping[str, Any], command: str
 ) -> list[str]:
     """Return warnings if the compose `files`, loaded as `document`, appear to be meant for development.
@@ -142,7 +145,7 @@ def warn_of_development_file(
 
     unused = candidates.find_unused_application(Folder(folder, read), document)
     return [
-        *candidates.describe_unused(unused, "the compose file", f"`{command}`"),
+        *candidates.warn_of_unused_application(unused, "the compose file", f"`{command}`"),
         *candidates.warn_of_development_servers(document),
         *candidates.warn_of_production_file(Folder(folder, read), files),
     ]

@@ -17,13 +17,13 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.pipeline import is_ref
+from consensus.model.pipeline import is_valid_git_ref
 from consensus.model.urls import without_credentials
-from hivemind.deploying.build_context import BuildContext, find_dockerfile, read_context
+from hivemind.deploying.build_context import BuildContext, find_dockerfile, read_build_context
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import CloneStarted, OutputLine, Report
 from hivemind.interruptible import run_interruptible
-from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
+from runtime.pipelines.git_urls import CheckoutFailed, check_url, parse_server
 
 _ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")
 _REFS = {"ref": "", "branch": "refs/heads/", "tag": "refs/tags/"}
@@ -42,7 +42,7 @@ class GitSource(Struct, frozen=True, kw_only=True):
     keeps_git: bool = False
 
 
-def parse_source(address: str) -> GitSource:
+def parse_git_source(address: str) -> GitSource:
     """Parse ``URL#REF:DIRECTORY`` or ``URL?branch=…&subdir=…``. Raises CheckoutFailed."""
     rest, _, fragment = address.partition("#")
     url, _, query = rest.partition("?")
@@ -67,7 +67,7 @@ def parse_source(address: str) -> GitSource:
             expected = f"{', '.join(_REFS)} or subdir, or true or false for {', '.join(_SWITCHES)}"
             raise CheckoutFailed(f"expected {expected} after the question mark, got {key!r}")
     # A leading plus would be read as a refspec.
-    if not is_ref(fields["ref"]) or fields["ref"].startswith("+"):
+    if not is_valid_git_ref(fields["ref"]) or fields["ref"].startswith("+"):
         raise CheckoutFailed(f"expected a branch, a tag or a commit, got {fields['ref']!r}")
     return GitSource(url=url, **fields)
 
@@ -89,7 +89,7 @@ class GitClones:
         Raises DeployError.
         """
         try:
-            source = parse_source(build["context"])
+            source = parse_git_source(build["context"])
         except CheckoutFailed as error:
             raise InvalidInput(f"{place}.context: {error}") from None
         if (build.get("args") or {}).get("BUILDKIT_CONTEXT_KEEP_GIT_DIR") in ("1", "true"):
@@ -111,7 +111,7 @@ class GitClones:
             _resolve_inside_clone(root, Path(f"{dockerfile}.dockerignore"), f"{place}.dockerfile")
             if not dockerfile.is_file():
                 raise InvalidInput(f"{place}.dockerfile: the repository has no file {name!r} in the context")
-        context = read_context(folder, None if dockerfile is None else str(dockerfile), inline=inline)
+        context = read_build_context(folder, None if dockerfile is None else str(dockerfile), inline=inline)
         return context, f"{commit} {source.directory} {source.submodules} {source.lfs} {source.keeps_git}"
 
 
@@ -131,7 +131,7 @@ def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple
     # Imported lazily, to keep projects without Git contexts fast.
     import trio
 
-    from runtime.pipelines.checkout import ExtraFailed, Extras, Repository
+    from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed, Repository
     from runtime.user_urls import UserUrls
 
     async def show(line: str) -> None:
@@ -139,13 +139,13 @@ def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple
 
     async def check_out() -> str:
         try:
-            found = await trio.socket.getaddrinfo(find_server(source.url).host, None)
+            found = await trio.socket.getaddrinfo(parse_server(source.url).host, None)
         except OSError:
             found = []  # A proxy or the SSH configuration may still resolve the name.
         # Allow this server, which the user chose. Other servers that the repository names must not be loopback or
         # link-local.
         urls = UserUrls(ip_network(ip_address(item[4][0])) for item in found)
-        extras = Extras(submodules=source.submodules, lfs=source.lfs)
+        extras = CheckoutOptions(submodules=source.submodules, lfs=source.lfs)
         repository = Repository(source.url, source.login, urls, personal=True)
         return (await repository.check_out_ref(source.ref, folder, show, extras)).hash
 

@@ -49,7 +49,7 @@ async def run_build(
     wanted = {name: value for name, value in options.items() if value}
     wanted["dockerfile"] = context.dockerfile
     names, size = ",".join(images), len(quote_plus(json.dumps(wanted)))
-    first = _encode_line(credentials) if credentials else b""
+    first = _encode_json_line(credentials) if credentials else b""
 
     async def send(*, options_in_body: bool) -> dict[str, Any]:
         """Send the build request, report its log lines, and return the last event."""
@@ -60,13 +60,13 @@ async def run_build(
                 archives = [await stack.enter_async_context(each.open_archive()) for each in contexts]
                 running: AbstractAsyncContextManager[AsyncIterator[bytes]]
                 if options_in_body:
-                    body = _BuildRequestBody(_encode_line(wanted) + first, archives)
+                    body = _BuildRequestBody(_encode_json_line(wanted) + first, archives)
                     running = client.exchange(
                         "/images/build", body, image=names, namespace=client.namespace, options_in_body="true"
                     )
                 else:
                     running = client.build_image(names, _BuildRequestBody(first, archives), options=wanted)
-                async for last in _read_events(await stack.enter_async_context(running)):
+                async for last in _read_build_events(await stack.enter_async_context(running)):
                     if "log" in last:
                         report(OutputLine(last["log"]))
         except BaseException as error:
@@ -92,7 +92,7 @@ async def run_build(
     return str(last["digest"])
 
 
-def _encode_line(document: Mapping[str, Any]) -> bytes:
+def _encode_json_line(document: Mapping[str, Any]) -> bytes:
     return json.dumps(document).encode() + b"\n"
 
 
@@ -115,7 +115,7 @@ class _BuildRequestBody(AsyncIterator[bytes]):
         return piece
 
 
-async def _read_events(answer: AsyncIterator[bytes]) -> AsyncIterator[dict[str, Any]]:
+async def _read_build_events(answer: AsyncIterator[bytes]) -> AsyncIterator[dict[str, Any]]:
     lines: deque[bytes] = deque()
     rest = b""
     async for piece in answer:

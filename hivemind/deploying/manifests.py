@@ -13,12 +13,12 @@ from hivemind.deploying.input_files import URL_PREFIXES, download, read
 
 
 @contextmanager
-def limit_files() -> Iterator[None]:
+def limit_total_document_size() -> Iterator[None]:
     """Apply one shared size limit to all files that are read inside the block. Raises InvalidInput."""
-    from consensus.model.expansion import TooLarge, limit_document
+    from consensus.model.expansion import TooLarge, limit_document_expansion
 
     try:
-        with limit_document("aliases and variables"):
+        with limit_document_expansion("aliases and variables"):
             yield
     except TooLarge as error:
         raise InvalidInput(f"the files have {error}") from None
@@ -58,11 +58,11 @@ def read_documents(given: str) -> Iterator[Any]:
         if document is not None and not isinstance(document, dict):
             raise InvalidInput(f"{given}, document {number}: expected a mapping with `kind`")
         if document is not None:
-            _check_kind(document, given)
+            _reject_non_manifest(document, given)
             yield document
 
 
-def _check_kind(document: dict[str, Any], file: str) -> None:
+def _reject_non_manifest(document: dict[str, Any], file: str) -> None:
     """Raise InvalidInput if the document is a compose file or an app spec, which need other commands."""
     for key, kind, command in (
         ("services", "a compose file", "stack deploy"),

@@ -21,12 +21,12 @@ _STACK_DEPLOYS_UNSUPPORTED = re.compile(
 )
 
 
-def lacks_stack_deploys(error: ApiError) -> bool:
+def is_stack_deploy_unsupported(error: ApiError) -> bool:
     """Return whether a request was rejected, without any effect, because the cluster is below feature level 6."""
     return error.status in (400, 409) and _STACK_DEPLOYS_UNSUPPORTED.search(str(error)) is not None
 
 
-def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:
+def drop_unsupported_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:
     """If `error` says that the node does not know the field `decrypted`, warn and return `body` without it.
 
     Otherwise return None.
@@ -34,10 +34,10 @@ def drop_decrypted(body: Mapping[str, Any], error: ApiError, report: Report) -> 
     if "decrypted" not in body or not _DECRYPTED_UNSUPPORTED.search(str(error)):
         return None
     report(DeployWarning("decrypted values are stored as plain text until the nodes are upgraded"))
-    return _drop(body, "decrypted")
+    return _without_field(body, "decrypted")
 
 
-def send_with_flag(send: Callable[..., T], name: str) -> T:
+def send_with_optional_param(send: Callable[..., T], name: str) -> T:
     """Call `send` with the query parameter `name` set to true, and retry without it if the node rejects it."""
     try:
         return send(**{name: "true"})
@@ -57,15 +57,15 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], r
         return await client.put(path, body)
     except ApiError as error:
         if "stage" in body and _STAGES_UNSUPPORTED.search(str(error)):
-            return await put_stack(client, path, _drop(body, "stage"), report)
-        if (plain := drop_decrypted(body, error, report)) is not None:
+            return await put_stack(client, path, _without_field(body, "stage"), report)
+        if (plain := drop_unsupported_decrypted(body, error, report)) is not None:
             return await put_stack(client, path, plain, report)
         if not _WRITABLE_MOUNTS_UNSUPPORTED.search(str(error)):
             raise
     services, source = body["compose"]["services"], body["source"]
-    older = {name: _drop_writable(service) for name, service in services.items()}
+    older = {name: _drop_writable_flags(service) for name, service in services.items()}
     if source is not None:
-        source = {**source, "files": {name: _drop(file, "access") for name, file in source["files"].items()}}
+        source = {**source, "files": {name: _without_field(file, "access") for name, file in source["files"].items()}}
     answer = await client.put(path, {**body, "compose": {**body["compose"], "services": older}, "source": source})
     for name in services:
         if older[name] != services[name]:
@@ -73,11 +73,11 @@ async def put_stack(client: AsyncRequests, path: str, body: Mapping[str, Any], r
     return answer
 
 
-def _drop_writable(service: Mapping[str, Any]) -> Mapping[str, Any]:
+def _drop_writable_flags(service: Mapping[str, Any]) -> Mapping[str, Any]:
     if "configs" not in service:
         return service
-    return {**service, "configs": [_drop(mount, "x-writable") for mount in service["configs"]]}
+    return {**service, "configs": [_without_field(mount, "x-writable") for mount in service["configs"]]}
 
 
-def _drop(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
+def _without_field(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
     return {key: value for key, value in fields.items() if key != name}

@@ -9,14 +9,14 @@ from hivemind.client.address import path_part
 from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Report
-from hivemind.deploying.project import update_folders
+from hivemind.deploying.project import sync_folders_to_volumes
 from hivemind.deploying.services import select_services
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
 
 
-def prepare_one_off(
+def prepare_one_off_container(
     connection: Connection,
     project: Project,
     service: str,
@@ -32,14 +32,14 @@ def prepare_one_off(
 
     With `build`, images are rebuilt even if they are up to date. Raises DeployError or ClientError.
     """
-    from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
+    from hivemind.deploying.builds import build_images, find_outdated, list_builds, replace_builds_with_images
 
     own, chosen = connection.in_namespace(project.name), select_services(project, [service], with_needed=dependencies)
     with ExitStack() as clones:
         builds = list_builds(project, clones, report, chosen.document["services"])
-        build_all(own, list(find_outdated(own, builds, again=build)), report)
+        build_images(own, list(find_outdated(own, builds, again=build)), report)
     if chosen.folders:
-        changes, _ = update_folders(own, chosen, choices, report, dry_run=False)
+        changes, _ = sync_folders_to_volumes(own, chosen, choices, report, dry_run=False)
         for name in sorted(name for name, change in changes.items() if change == "update"):
             report(
                 DeployWarning(
@@ -48,7 +48,7 @@ def prepare_one_off(
                 )
             )
     body = {
-        "compose": add_images(project).deployed_document,
+        "compose": replace_builds_with_images(project).deployed_document,
         "service": service,
         "decrypted": project.decrypted,
         "dependencies": dependencies,

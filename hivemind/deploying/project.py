@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
-from hivemind.deploying.adoption import add_folders, omit_adopted_folders, report_plan
+from hivemind.deploying.adoption import add_folders_to_adoption, omit_adopted_folders, report_adoption_plan
 from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.events import DeployWarning, Notice, Report, ignore
+from hivemind.deploying.events import DeployWarning, Notice, Report, ignore_event
 from hivemind.deploying.older_nodes import put_stack
 from hivemind.deploying.project_files import fetch_volumes
-from hivemind.deploying.submission import DeployMode, Submission, submit
+from hivemind.deploying.submission import DeployMode, SubmittedDeploy, submit
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -39,14 +39,14 @@ def deploy_project(
     force_recreate: bool = False,
     adopt: bool = False,
     build_args: Mapping[str, str] = {},
-) -> Submission:
+) -> SubmittedDeploy:
     """Build the images, copy the folders, and submit the deploy without waiting for it to finish.
 
     `whole` is the project including the services that were not selected, whose images may be needed as base images. For
     `build_args`, see `list_builds`. The other arguments are the flags of ``stack deploy``. Raises DeployError or
     ClientError.
     """
-    from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
+    from hivemind.deploying.builds import build_images, find_outdated, list_builds, replace_builds_with_images
 
     def check(project: Project, report: Report) -> dict[str, Any]:
         """Send a dry run, and return its response."""
@@ -55,28 +55,30 @@ def deploy_project(
         )
         return submit(project.name, send, mode).response
 
-    project = add_folders(project)
+    project = add_folders_to_adoption(project)
     own, services = connection.in_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(whole or project, clones, report, services, build_args)
         pending = list(find_outdated(own, builds, again=bool(build)))
         if pending:
-            check(add_images(project, pending), ignore)
+            check(replace_builds_with_images(project, pending), ignore_event)
             try:
-                build_all(own, pending, report)
+                build_images(own, pending, report)
             except DeployError as error:
                 error.args = (f"{error}\nNothing was deployed.\nNext: fix the build, then deploy again",)
                 raise
-    project = add_images(project)
+    project = replace_builds_with_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
     # Do a dry run first, because folder edits cannot be rolled back. It also reports which services will wait for host
     # paths.
     plan = check(project, report) if project.folders or has_binds or force_recreate or adopt else {"objects": []}
     apps = {each["name"] for each in plan["objects"] if each["kind"] == "app" and each["change"] != "delete"}
-    report_plan(plan, report)
+    report_adoption_plan(plan, report)
     project = omit_adopted_folders(project, plan)
     has_folders = project.folders or choices.overwrite or choices.keep
-    copied, readers = update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
+    copied, readers = (
+        sync_folders_to_volumes(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
+    )
     # Not every service is an app: some are sidecars, and Traefik is replaced by routes.
     restart = sorted(apps if force_recreate else apps & readers)
     send = partial(_send_deploy, connection, project, report, prune=prune, pull=pull, adopt=adopt, source=source)
@@ -84,11 +86,11 @@ def deploy_project(
     _report_compose_differences(submission.response, report)
     # If the cluster recorded the deploy, it already restarted the services in the same commit.
     if restarted := _add_folder_changes(submission.response, copied, restart if submission.number is None else ()):
-        own.ask(lambda client: _restart(client, restarted))
+        own.ask(lambda client: _restart_apps(client, restarted))
     return submission
 
 
-def plan_project(
+def dry_run_project(
     connection: Connection,
     project: Project,
     choices: ConflictChoices,
@@ -99,28 +101,30 @@ def plan_project(
     adopt: bool = False,
 ) -> dict[str, Any]:
     """Do a dry run of `deploy_project`, and return the response, including the fields that would change."""
-    from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
+    from hivemind.deploying.builds import find_outdated, list_builds, mark_unbuilt_images, replace_builds_with_images
 
-    own, project = connection.in_namespace(project.name), add_folders(project)
+    own, project = connection.in_namespace(project.name), add_folders_to_adoption(project)
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated(own, builds, again=bool(build)))
-    answer = _send_deploy(connection, add_images(project, pending), report, {}, prune=prune, adopt=adopt, dry_run=True)
+    answer = _send_deploy(
+        connection, replace_builds_with_images(project, pending), report, {}, prune=prune, adopt=adopt, dry_run=True
+    )
     mark_unbuilt_images(answer)
-    report_plan(answer, report)
+    report_adoption_plan(answer, report)
     project = omit_adopted_folders(project, answer)
     _report_compose_differences(answer, report)
     if project.folders:
-        _add_folder_changes(answer, *update_folders(own, project, choices, report, dry_run=True))
+        _add_folder_changes(answer, *sync_folders_to_volumes(own, project, choices, report, dry_run=True))
     return answer
 
 
-async def _restart(client: AsyncRequests, names: Sequence[str]) -> None:
+async def _restart_apps(client: AsyncRequests, names: Sequence[str]) -> None:
     for name in names:
         await client.post("/restart", {"name": name})
 
 
-def update_folders(
+def sync_folders_to_volumes(
     connection: Connection, project: Project, choices: ConflictChoices, report: Report, *, dry_run: bool
 ) -> tuple[dict[str, str], set[str]]:
     """Sync the project's mounted folders to their volumes.
@@ -130,7 +134,7 @@ def update_folders(
     """
     from hivemind.deploying import folders
 
-    folders.check_choices(project, choices)
+    folders.validate_conflict_choices(project, choices)
     volumes = fetch_volumes(connection, project.name)
     homes = {each["name"]: folders.ALL_NODES if each["type"] == "folder" else each["node_id"] for each in volumes}
     # The cluster does not manage the files in other types of volume.
@@ -178,7 +182,7 @@ def _send_deploy(
     # On older clusters, a deploy is sent in two stages. The last stage repeats the first, which already resolved the
     # tags and reported the warnings.
     if fields.get("stage") == "last":
-        pull, report = False, ignore
+        pull, report = False, ignore_event
     # Omit unset fields, because older versions reject both null and `pull`.
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})

@@ -13,18 +13,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
-from hivemind.deploying.compose_files import list_default_files, name_folder
+from hivemind.deploying.compose_files import derive_stack_name, find_default_compose_files
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.generated_project import (
     advise_failed_build,
-    describe_guesses,
+    describe_detected_settings,
     explain_missing_databases,
-    generate,
-    require_application,
-    warn_of_development_file,
-    warn_of_env_file,
+    generate_compose_project,
+    list_dev_compose_warnings,
+    list_env_file_warnings,
+    reject_chart_or_manifests,
 )
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
@@ -86,7 +86,7 @@ def read_project(
     from api.formats.compose.loader.mount_layout import list_local_mounts
     from api.formats.compose.loader.sources import collect_sources
     from api.views.stack import FOLDER_LABEL
-    from hivemind.deploying.decrypted_variables import add_decrypted
+    from hivemind.deploying.decrypted_variables import add_decrypted_variables
 
     contents: dict[Path, bytes] = {}
     keyring = keyring or Keyring.from_environment(environment)
@@ -106,10 +106,10 @@ def read_project(
 
     try:
         is_build = application.is_certain or application.is_chosen
-        chosen = [] if is_build else list(files) or list_default_files(environment)
+        chosen = [] if is_build else list(files) or find_default_compose_files(environment)
         here, inputs, generated = Path.cwd(), StackInputs(), None
         if not chosen:
-            name = name or name_folder(here)
+            name = name or derive_stack_name(here)
         elif connection is not None:
             name = name or find_project_name(
                 chosen, read=remembered, environment=environment, env_files=env_files or None
@@ -125,24 +125,24 @@ def read_project(
         if not chosen:
             assert name
             if not is_build:
-                require_application(here)
+                reject_chart_or_manifests(here)
             if not application.is_certain:
                 # Ignore the shell's variables, because no compose file refers to them.
                 environment = variables = read_project_variables(here, env_files, remembered)
             chosen = [here / FILE_NAMES[0]]
-            generated = generate(name, here, read_for_detection, inputs, variables, secret_values)
+            generated = generate_compose_project(name, here, read_for_detection, inputs, variables, secret_values)
             if connection is not None and not application.may_replace:
-                _refuse_replacement(connection, name, inputs)
+                _refuse_replacing_stack(connection, name, inputs)
             contents[chosen[0]] = generated.compose.encode()
-            for line in describe_guesses(name, generated, inputs.build):
+            for line in describe_detected_settings(name, generated, inputs.build):
                 report(Notice(line))
-            if application.is_chosen and inputs.build.build_method is None and list_default_files({}):
+            if application.is_chosen and inputs.build.build_method is None and find_default_compose_files({}):
                 command = f"hivemind set web -n {name} --build-method {generated.recipe.method}"
                 report(Notice(f"note: later deploys use the compose file again, unless you run `{command}`"))
             of_file = read_project_variables(here, None, remembered, {**variables, **inputs.variables})
             unset = set(inputs.unset_database_urls).difference(variables, of_file)
             overridden = {*inputs.variables, *(variables if application.is_certain else ())}
-            from_env = warn_of_env_file(name, of_file, of_file.keys() - overridden)
+            from_env = list_env_file_warnings(name, of_file, of_file.keys() - overridden)
             for warning in (*generated.warnings, *from_env, *explain_missing_databases(name, here, unset)):
                 report(DeployWarning(warning))
         passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]
@@ -162,12 +162,12 @@ def read_project(
         )
         if application.flags and generated is None and not inputs.has_own_files:
             command = f"hivemind stack deploy {project.name} {application.flags}"
-            for warning in warn_of_development_file(Path.cwd(), read_file, chosen, project.document, command):
+            for warning in list_dev_compose_warnings(Path.cwd(), read_file, chosen, project.document, command):
                 report(DeployWarning(warning))
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
-        project = check(add_decrypted(project, folder, contents, keyring), folder)
+        project = check(add_decrypted_variables(project, folder, contents, keyring), folder)
         if connection is not None and any(list_local_mounts(project, folder)):
-            if ".." in chosen[0].parts and _mounts_node_paths(connection, project.name, folder):
+            if ".." in chosen[0].parts and _has_bind_mount_under(connection, project.name, folder):
                 # Older versions treated the folder of `-f ../compose.yaml` as a host path on the nodes, so the data is
                 # there.
                 folder = chosen[0].absolute().parent
@@ -192,7 +192,7 @@ def read_project(
     return project, source
 
 
-def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs) -> None:
+def _refuse_replacing_stack(connection: Connection, stack: str, inputs: StackInputs) -> None:
     """Raise InvalidInput if a generated project would replace a stack that was deployed from its own files.
 
     This stops a missing compose file from reducing a stack to a single service.
@@ -208,7 +208,7 @@ def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs)
         )
 
 
-def _mounts_node_paths(connection: Connection, stack: str, folder: Path) -> bool:
+def _has_bind_mount_under(connection: Connection, stack: str, folder: Path) -> bool:
     """Return whether a deployed service bind-mounts a host path under `folder`."""
     own = connection.in_namespace(stack)
 

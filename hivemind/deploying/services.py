@@ -20,7 +20,7 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
     Raises InvalidInput.
     """
     services = project.document["services"]
-    _require(services, names)
+    _require_services_exist(services, names)
     kept = set(list_with_dependencies(services, names)) if with_needed else set(names)
     others = {name: service for name, service in services.items() if name not in kept}
     paths = {name: list_written_paths(service) for name, service in others.items()}
@@ -37,7 +37,7 @@ def scale_services(project: Project, numbers: Sequence[str]) -> Project:
         name, _, number = text.partition("=")
         if not number.isdecimal():
             raise InvalidInput(f"--scale: expected SERVICE=NUMBER, got {text!r}")
-        _require(services, [name])
+        _require_services_exist(services, [name])
         deploy = {**(services[name].get("deploy") or {}), "replicas": int(number)}
         services[name] = {**services[name], "deploy": deploy}
     return _replace_services(project, services)
@@ -55,7 +55,7 @@ def list_with_dependencies(services: Mapping[str, Any], names: Sequence[str]) ->
         left += [*(services[name].get("depends_on") or ()), mode.removeprefix("service:")]
 
 
-def _require(services: Collection[str], names: Sequence[str]) -> None:
+def _require_services_exist(services: Collection[str], names: Sequence[str]) -> None:
     for name in names:
         if name not in services:
             raise InvalidInput(f"the files have no service {name!r}; there are: {', '.join(services)}")

@@ -77,7 +77,7 @@ class Keyring(Struct, frozen=True):
             raise InvalidInput(f"{path} is encrypted by SOPS, and damaged: try `sops decrypt` on it") from None
 
     def _decrypt(self, path: Path, data: bytes) -> bytes:
-        data = data.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n") if self._is_sealed(data) else data
+        data = data.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n") if self._is_sops_encrypted(data) else data
         if _DOTENV.search(data):
             return self._decrypt_dotenv(path, data.decode())
         if _INI.search(data):
@@ -92,19 +92,19 @@ class Keyring(Struct, frozen=True):
             # This file is not encrypted itself. It only embeds an encrypted file, as a chart's values may.
             return data
         [metadata, *_] = [each.pop("sops") for each in documents]
-        cipher = self._unlock(metadata)
+        cipher = self._decrypt_data_key(metadata)
         whole = documents[0].get("data")
         is_whole = is_json and len(documents[0]) == 1 and isinstance(whole, str) and path.suffix != ".json"
         if is_whole:
-            plain = cipher.open_bytes(whole, "data:")
+            plain = cipher.decrypt_string(whole, "data:")
         else:
-            plain = (decrypt_json if is_json else decrypt_yaml)(data, cipher.open_value)
+            plain = (decrypt_json if is_json else decrypt_yaml)(data, cipher.decrypt_scalar)
         cipher.verify()
         self.decrypted[path] = [("" if is_whole else key, text) for key, text in cipher.opened]
         return plain
 
     @staticmethod
-    def _is_sealed(data: bytes) -> bool:
+    def _is_sops_encrypted(data: bytes) -> bool:
         return any(pattern.search(data) for pattern in (_DOTENV, _INI, _TREE))
 
     def _decrypt_dotenv(self, path: Path, text: str) -> bytes:
@@ -115,13 +115,15 @@ class Keyring(Struct, frozen=True):
         for name, value in pairs:
             if found := _AGE_KEY.fullmatch(name):
                 recipients.setdefault(found[1], {})[found[2]] = value
-        cipher = self._unlock({**metadata, "age": list(recipients.values())})
-        opened = [(name, cipher.open_bytes(value, f"{name}:")) for name, value in pairs if not name.startswith("sops_")]
+        cipher = self._decrypt_data_key({**metadata, "age": list(recipients.values())})
+        opened = [
+            (name, cipher.decrypt_string(value, f"{name}:")) for name, value in pairs if not name.startswith("sops_")
+        ]
         cipher.verify()
         self.decrypted[path] = cipher.opened
         return "".join(name + "=" + value.decode().replace("\n", "\\n") + "\n" for name, value in opened).encode()
 
-    def _unlock(self, metadata: Mapping[str, Any]) -> _Cipher:
+    def _decrypt_data_key(self, metadata: Mapping[str, Any]) -> _FileDecryptor:
         import pyrage
 
         if not (entries := metadata.get("age")):
@@ -138,12 +140,14 @@ class Keyring(Struct, frozen=True):
             raise Undecryptable(f"{'no key fits' if keys else 'needs the key of'} {recipients}: {self.advice}")
         armour = entry["enc"].strip().splitlines()
         try:
-            return _Cipher(pyrage.decrypt(base64.b64decode("".join(armour[1:-1])), keys), metadata, self.on_value)
+            return _FileDecryptor(
+                pyrage.decrypt(base64.b64decode("".join(armour[1:-1])), keys), metadata, self.on_value
+            )
         except pyrage.DecryptError as error:
             raise ValueError from error
 
 
-class _Cipher:
+class _FileDecryptor:
     """Decrypts the values of one file, in order, while computing its checksum.
 
     Methods raise Undecryptable, or ValueError if the file is corrupt.
@@ -157,7 +161,7 @@ class _Cipher:
         self._sum = hashlib.sha512(b"" if self._sums_all else _MAC_ONLY_ENCRYPTED_PREFIX)
         self.opened: list[tuple[str, str]] = []
 
-    def open_value(self, value: str, path: str) -> tuple[str, bytes] | None:
+    def decrypt_scalar(self, value: str, path: str) -> tuple[str, bytes] | None:
         """Add a scalar to the checksum, and return its type and plaintext, or None if it is not encrypted.
 
         `path` is the sequence of keys that leads to it, each followed by a colon.
@@ -176,9 +180,9 @@ class _Cipher:
             self.opened.append((path.removesuffix(":"), text))
         return kind, plain
 
-    def open_bytes(self, value: str, path: str) -> bytes:
+    def decrypt_string(self, value: str, path: str) -> bytes:
         """Return the plaintext of a string that may or may not be encrypted."""
-        opened = self.open_value(value, path)
+        opened = self.decrypt_scalar(value, path)
         return value.encode() if opened is None else opened[1]
 
     def verify(self) -> None:

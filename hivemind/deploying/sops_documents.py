@@ -34,7 +34,7 @@ _UNAMBIGUOUS = re.compile(r"(?!(?:y|n|yes|no|on|off|true|false|null)\Z)[a-z/]", 
 _JSON_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 
 
-class _Number(str):
+class _RawJsonNumber(str):
     """A JSON number, kept in its original spelling."""
 
 
@@ -45,21 +45,24 @@ def decrypt_json(data: bytes, open_value: OpenValue) -> bytes:
         inner = indent + "\t"
         if isinstance(value, tuple | list):
             if isinstance(value, tuple):
-                ends, items = "{}", [f"{_quote(key)}: {write(item, f'{path}{key}:', inner)}" for key, item in value]
+                ends, items = (
+                    "{}",
+                    [f"{_quote_json_string(key)}: {write(item, f'{path}{key}:', inner)}" for key, item in value],
+                )
             else:
                 ends, items = "[]", [text for item in value if (text := write(item, path, inner))]
             return ends[0] + ",".join(inner + each for each in items) + indent + ends[1] if items else ends
         if type(value) is not str:
-            literal = value if isinstance(value, _Number) else json.dumps(value)
-            open_value(_spell_as_go(literal), path)
+            literal = value if isinstance(value, _RawJsonNumber) else json.dumps(value)
+            open_value(_spell_for_checksum(literal), path)
             return literal
         kind, plain = open_value(value, path) or ("str", value.encode())
         text = plain.decode(errors="replace")
         if kind == "float":
             return _format_float(text, range(-6, 21), "+d")
-        return {"comment": "", "int": text, "bool": text.lower()}.get(kind, _quote(text))
+        return {"comment": "", "int": text, "bool": text.lower()}.get(kind, _quote_json_string(text))
 
-    pairs = json.loads(data, object_pairs_hook=tuple, parse_int=_Number, parse_float=_Number)
+    pairs = json.loads(data, object_pairs_hook=tuple, parse_int=_RawJsonNumber, parse_float=_RawJsonNumber)
     return (write(tuple(pair for pair in pairs if pair[0] != "sops"), "", "\n") + "\n").encode()
 
 
@@ -85,7 +88,7 @@ def decrypt_yaml(data: bytes, open_value: OpenValue) -> bytes:
             return yaml.MappingNode(node.tag, [(key, convert(item, f"{path}{key.value}:")) for key, item in pairs])
         if isinstance(node, yaml.SequenceNode):
             return yaml.SequenceNode(node.tag, [each for item in node.value if (each := convert(item, path))])
-        text = node.value if node.style else _spell_as_go(node.value)
+        text = node.value if node.style else _spell_for_checksum(node.value)
         if node.tag == f"{_TAG}binary":
             text = base64.b64decode(node.value).decode(errors="surrogateescape")
         opened = open_value(text, path)
@@ -120,11 +123,11 @@ def _make_scalar(kind: str, plain: bytes) -> yaml.ScalarNode | None:
     return yaml.ScalarNode(f"{_TAG}str", text, style=style)
 
 
-def _quote(text: str) -> str:
+def _quote_json_string(text: str) -> str:
     return json.dumps(text, ensure_ascii=False).translate(_JSON_ESCAPES)
 
 
-def _spell_as_go(literal: str) -> str:
+def _spell_for_checksum(literal: str) -> str:
     """Return an unquoted scalar in the spelling that SOPS uses for its checksum."""
     if _FLOAT.fullmatch(literal):
         return format(Decimal(repr(float(literal))).normalize(), "f")

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.older_nodes import lacks_stack_deploys
+from hivemind.deploying.older_nodes import is_stack_deploy_unsupported
 
 Response = dict[str, Any]
 Send = Callable[[dict[str, Any]], Response]
@@ -37,7 +37,7 @@ class DeployMode(Struct, frozen=True, kw_only=True):
         return cls(atomic=atomic or not detach, watched=not detach, timeout_s=timeout_s)
 
 
-class Submission(Struct, frozen=True):
+class SubmittedDeploy(Struct, frozen=True):
     """A deploy that the cluster has accepted.
 
     Attributes:
@@ -56,7 +56,7 @@ class Submission(Struct, frozen=True):
         number: int | None = self.response.get("deploy")
         return number
 
-    def list_kept_edits(self) -> list[str]:
+    def list_irreversible_edits(self) -> list[str]:
         """Return a warning for each volume whose edits a rollback would not undo."""
         volumes = (each for each in self.response["objects"] if (each["kind"], each["change"]) == ("volume", "update"))
         return [f"volume {each['name']} keeps the files and settings that this deploy has given it" for each in volumes]
@@ -74,7 +74,7 @@ class Submission(Struct, frozen=True):
 
 def submit(
     stack: str, send: Send, mode: DeployMode, *, restart: Sequence[str] = (), has_stages: bool = True
-) -> Submission:
+) -> SubmittedDeploy:
     """Submit a deploy. Raises ClientError, or DeployError if the cluster is too old for `mode`.
 
     Args:
@@ -85,9 +85,9 @@ def submit(
     if mode.atomic:
         fields |= {"atomic": True} | ({"timeout": mode.timeout_s} if mode.timeout_s else {})
     try:
-        return Submission(stack, send(fields))
+        return SubmittedDeploy(stack, send(fields))
     except ApiError as error:
-        if not (fields and lacks_stack_deploys(error)):
+        if not (fields and is_stack_deploy_unsupported(error)):
             raise
     if mode.atomic and not mode.watched:
         raise DeployError(
@@ -95,5 +95,5 @@ def submit(
             " upgrade` first, or leave out --detach"
         )
     if not (mode.atomic and has_stages):
-        return Submission(stack, send({}))
-    return Submission(stack, send({"stage": "first"}), partial(send, {"stage": "last"}))
+        return SubmittedDeploy(stack, send({}))
+    return SubmittedDeploy(stack, send({"stage": "first"}), partial(send, {"stage": "last"}))

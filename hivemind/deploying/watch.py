@@ -53,7 +53,7 @@ async def watch_deploy(
             try:
                 response = await _poll(client, path, last)
             except (ApiError, ServerUnreachable) as error:
-                if not _is_temporary(client, error):
+                if not _is_temporary_error(client, error):
                     raise
                 if outage is None:
                     report(Notice(f"waiting: {error}"))
@@ -66,7 +66,7 @@ async def watch_deploy(
                 on_change(deploy)
                 if deploy.is_final or deploy.paused:
                     return deploy
-                if not (reached := _list_milestones(deploy)) <= milestones:
+                if not (reached := _list_progress_markers(deploy)) <= milestones:
                     milestones |= reached
                     progress_at_s = trio.current_time()
                 waiting.deadline = progress_at_s + timeout_s
@@ -94,7 +94,7 @@ async def _poll(client: Client, path: str, last: Response | None) -> Response | 
         return None
 
 
-def _is_temporary(client: Client, error: ApiError | ServerUnreachable) -> bool:
+def _is_temporary_error(client: Client, error: ApiError | ServerUnreachable) -> bool:
     if isinstance(error, ServerUnreachable):
         return not isinstance(error, UntrustedServer)
     # After a failover, the next node may not have the deploy yet.
@@ -104,7 +104,7 @@ def _is_temporary(client: Client, error: ApiError | ServerUnreachable) -> bool:
     return error.status in RETRYABLE or error.status >= 500 or is_behind
 
 
-def _list_milestones(deploy: StackDeploy) -> set[tuple[object, ...]]:
+def _list_progress_markers(deploy: StackDeploy) -> set[tuple[object, ...]]:
     """Return the progress markers that the deploy currently shows. Only a new marker extends the timeout.
 
     A replica that crashes and recovers repeats earlier markers, so it does not count as progress.

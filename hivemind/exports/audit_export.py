@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import trio
 
-from api.routes.audit import audit_item
+from api.routes.audit import make_audit_item
 from consensus.commands import MarkAuditExport
 from consensus.log.features import EXPORTED_AUDIT
 from consensus.model.audit import AUDIT_EXPORT, AuditRecord, ExportMark
@@ -20,7 +20,7 @@ from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.delivery import Delivery
-from hivemind.exports.log_lines import LogChunk, LogOrigin, Position
+from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
 from hivemind.exports.log_shipper import LogShipper
 from runtime.container_access import LogLine
 
@@ -57,7 +57,7 @@ class AuditExport:
             if is_resumed and first > last + 1:
                 delivery.drop(first - last - 1, "the audit log dropped records before they were sent")
             records = [state.audit[number] for number in range(first, min(first + BATCH_SIZE, state.next_audit_number))]
-            if parts := [_make_part(record) for record in records if record.time_s >= begin_s]:
+            if parts := [_make_log_chunk(record) for record in records if record.time_s >= begin_s]:
                 await courier.deliver(parts)
             last, is_resumed = records[-1].number, True
             await self._store(ExportMark(name=AUDIT_EXPORT, number=last, begin_s=begin_s))
@@ -68,10 +68,10 @@ class AuditExport:
         await retry_until_committed(self._proposer, MarkAuditExport(mark))
 
 
-def _make_part(record: AuditRecord) -> LogChunk:
+def _make_log_chunk(record: AuditRecord) -> LogChunk:
     """Wrap an audit record as a log line.
 
     Its position encodes the record number, which determines the line's ID.
     """
-    line = LogLine("stdout", record.time_s, msgspec.json.encode(audit_item(record)))
-    return LogChunk(_ORIGIN, Position(record.time_s, record.number - 1), [line])
+    line = LogLine("stdout", record.time_s, msgspec.json.encode(make_audit_item(record)))
+    return LogChunk(_ORIGIN, LogPosition(record.time_s, record.number - 1), [line])

@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from hivemind.exports.log_lines import LogChunk, LogOrigin, Position, ResumeFilter
+from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition, ResumeFilter
 from hivemind.exports.log_shipper import LogShipper
 from hivemind.exports.positions import Positions
 from runtime.container_gateway.local import NodeContainers
@@ -43,7 +43,7 @@ class ContainerLog:
         self._containers = containers
         self._courier = courier
         self._positions = positions
-        self._position = positions.get(origin.id) or Position(begin_s, 0)
+        self._position = positions.get(origin.id) or LogPosition(begin_s, 0)
         self.behind = False
 
     async def read(self) -> None:

@@ -25,15 +25,15 @@ MAX_TRACED_SLOT = 20
 PHASES = ("place", "pull", "start", "become healthy")
 
 
-class _Request(Struct, frozen=True):
+class _TracedRequest(Struct, frozen=True):
     span: SpanId
     at_s: float
 
 
-class _Container(Struct):
+class _TracedContainer(Struct):
     """A traced container that is starting. `ends_s` holds the end times of the phases completed so far."""
 
-    request: _Request
+    request: _TracedRequest
     task: Task
     ends_s: list[float]
 
@@ -63,11 +63,11 @@ class ContainerSpans:
         self._keep = keep
         self._rng = rng
         self._now_s = now_s
-        self._requests: dict[str, _Request] = {}
-        self._containers: dict[str, _Container] = {}
+        self._requests: dict[str, _TracedRequest] = {}
+        self._containers: dict[str, _TracedContainer] = {}
         # Catch errors, because an exception in a listener would stop the state machine.
-        fsm.on_trace(catch_and_report("traces of containers")(self._on_traced_request))
-        fsm.on_write(catch_and_report("traces of containers")(self._on_state_written))
+        fsm.add_trace_listener(catch_and_report("traces of containers")(self._on_traced_request))
+        fsm.add_write_listener(catch_and_report("traces of containers")(self._on_state_written))
 
     def _on_traced_request(self, span: str, rows: WrittenRows) -> None:
         """Record a traced request against each app that it changed."""
@@ -79,9 +79,9 @@ class ContainerSpans:
         }
         for table, key in rows:
             if table == "apps":
-                self._requests[key] = _Request(SpanId.parse(span), now_s)
+                self._requests[key] = _TracedRequest(SpanId.parse(span), now_s)
             elif table == "deployments" and key in state.deployments:
-                self._requests[state.deployments[key].app] = _Request(SpanId.parse(span), now_s)
+                self._requests[state.deployments[key].app] = _TracedRequest(SpanId.parse(span), now_s)
 
     def _on_state_written(self, rows: WrittenRows | None) -> None:
         if rows is None:
@@ -101,7 +101,7 @@ class ContainerSpans:
         if task is None or request is None or task.slot > MAX_TRACED_SLOT or task.run:
             return
         if task.created_at_s >= request.at_s - MAX_CLOCK_SKEW_S and task.status.state <= TaskState.ASSIGNED:
-            self._containers[task_id] = _Container(request, task, [self._now_s()])
+            self._containers[task_id] = _TracedContainer(request, task, [self._now_s()])
 
     @catch_and_report("traces of containers")
     def note(self, task_id: str, status: TaskStatus) -> None:
@@ -109,13 +109,13 @@ class ContainerSpans:
         container = self._containers.get(task_id)
         if container is None:
             return
-        now_s, done = self._now_s(), _phases_done(status)
+        now_s, done = self._now_s(), _count_completed_phases(status)
         container.ends_s += [now_s] * (done - len(container.ends_s))
         if done == len(PHASES) or status.state.terminal:
             del self._containers[task_id]
-            self._finish(container, status, now_s)
+            self._emit_spans(container, status, now_s)
 
-    def _finish(self, container: _Container, status: TaskStatus, now_s: float) -> None:
+    def _emit_spans(self, container: _TracedContainer, status: TaskStatus, now_s: float) -> None:
         task, request = container.task, container.request.span
         whole = SpanId(request.trace, self._rng.randbytes(8))
         error = "" if status.serves else status.message or f"the container is {status.state.word}"
@@ -138,7 +138,7 @@ class ContainerSpans:
             begin_s = end_s
 
 
-def _phases_done(status: TaskStatus) -> int:
+def _count_completed_phases(status: TaskStatus) -> int:
     """Return how many of `PHASES` are complete."""
     if status.serves:
         return 4

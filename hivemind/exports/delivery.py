@@ -74,7 +74,7 @@ class Delivery:
             dropped=self.dropped,
         )
 
-    async def insist(
+    async def send_with_retries(
         self, send: Callable[[], Awaitable[RejectedItems]], count: int, *, divisible: bool = False
     ) -> None:
         """Call `send`, which sends `count` items, until the target has accepted or permanently rejected them.

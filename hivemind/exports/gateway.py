@@ -18,7 +18,7 @@ class Export(Protocol):
     def status(self) -> ExportStatus: ...
 
 
-class Sender(Export, Protocol):
+class PushExport(Export, Protocol):
     """An export that pushes items to a target, as opposed to being scraped."""
 
     async def test(self) -> str:
@@ -40,7 +40,7 @@ class Exports:
         self,
         nodes: Nodes,
         listeners: Sequence[Export],
-        senders: Mapping[ExportName, Sender],
+        senders: Mapping[ExportName, PushExport],
         test_receiver: Callable[[AlertReceiver], Awaitable[str]],
         *,
         leader: Callable[[], str | None],

@@ -55,7 +55,7 @@ class HttpTarget:
             raise TargetAway(str(error)) from error
         headers = {"Content-Type": content_type}
         if login is not None:
-            headers["Authorization"] = authorization(login)
+            headers["Authorization"] = make_authorization_header(login)
         if self._tenant_id:
             headers["X-Scope-OrgID"] = self._tenant_id
         return await fetch_response(self.endpoint, self._client.post(url, content=body, headers=headers))
@@ -69,7 +69,7 @@ async def fetch_response(name: str, request: Awaitable[httpx2.Response]) -> http
         raise TargetAway(f"{name}: {describe_error(error)}") from error
 
 
-def authorization(login: bytes) -> str:
+def make_authorization_header(login: bytes) -> str:
     """Build the Authorization header from a secret. Raises TargetAway if the secret is not valid in a header.
 
     The secret may be `user:password`, a bearer token, or a complete header value such as `ApiKey …`.

@@ -20,9 +20,9 @@ import trio
 from api.interfaces.exports import ExportStatus
 from consensus.model.namespace import short
 from consensus.model.observability_settings import LoggingSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.task import NETWORK_HOLDER, Task, TaskState, TaskStatus
-from consensus.queries.security.owners import explain_stop
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_log import ContainerLog
@@ -31,11 +31,11 @@ from hivemind.exports.log_lines import START, LogChunk, LogOrigin
 from hivemind.exports.log_shipper import LogShipper
 from hivemind.exports.log_targets import open_log_target
 from hivemind.exports.positions import Positions
-from hivemind.exports.reconfiguration import follow_export
+from hivemind.exports.reconfiguration import run_export_unless_suspended
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
 from runtime.container_gateway.local import NodeContainers
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 
 log = structlog.get_logger()
 
@@ -47,7 +47,7 @@ DAEMON_BATCH_INTERVAL_S = 1.0
 DAEMON = "hivemind"
 
 
-class DaemonLines(Protocol):
+class DaemonLogBuffer(Protocol):
     """A buffer that captures the daemon's own log lines for export."""
 
     def open(self, level: str) -> None:
@@ -76,7 +76,7 @@ class LogExport:
         node_id: str,
         fsm: StateMachine,
         containers: NodeContainers,
-        daemon: DaemonLines,
+        daemon: DaemonLogBuffer,
         audit: AuditExport,
         *,
         login: Callable[[str], bytes],
@@ -94,24 +94,24 @@ class LogExport:
         self._positions = Positions(folder / "log-positions.json")
         self._delivery = Delivery("logging", rng)
 
-    def _settings(self) -> LoggingSettings:
-        return section_of(self._fsm.state.settings, LoggingSettings)
+    def _get_settings(self) -> LoggingSettings:
+        return read_settings_section(self._fsm.state.settings, LoggingSettings)
 
-    def _secret(self, settings: LoggingSettings) -> bytes | None:
+    def _read_credentials_secret(self, settings: LoggingSettings) -> bytes | None:
         return self._login(settings.secret) if settings.secret else None
 
     def status(self) -> ExportStatus:
-        return self._delivery.status(self._settings().endpoint, stop=self._explain_stop())
+        return self._delivery.status(self._get_settings().endpoint, stop=self._explain_suspension())
 
-    def _explain_stop(self) -> str:
-        return explain_stop(self._fsm.state, "export", "logging", self._now_s())
+    def _explain_suspension(self) -> str:
+        return explain_stopped_delegate(self._fsm.state, "export", "logging", self._now_s())
 
     async def test(self) -> str:
         """Send a test line. Return the error message, or "" if the target accepted it."""
-        settings = self._settings()
+        settings = self._get_settings()
         origin = LogOrigin(node=self._node_id, container=DAEMON, id=f"{DAEMON}-test", level="info")
         line = LogLine("stderr", self._now_s(), b"This is a test of Hivemind's log export.")
-        async with open_log_target(settings, lambda: self._secret(settings)) as target:
+        async with open_log_target(settings, lambda: self._read_credentials_secret(settings)) as target:
             try:
                 refused = await target.send([LogChunk(origin, START, [line])])
             except (TargetAway, TargetRefuses) as error:
@@ -121,7 +121,7 @@ class LogExport:
     async def run(self) -> None:
         """Export logs until cancelled."""
         await trio.to_thread.run_sync(self._positions.load)
-        await follow_export(self._fsm, self._settings, self._explain_stop, self._export)
+        await run_export_unless_suspended(self._fsm, self._get_settings, self._explain_suspension, self._export)
 
     async def _export(self, settings: LoggingSettings) -> None:
         endpoint = self._fsm.state.settings.get("logging.endpoint")
@@ -129,7 +129,7 @@ class LogExport:
             self._positions.forget()
             return
         async with (
-            open_log_target(settings, lambda: self._secret(settings)) as target,
+            open_log_target(settings, lambda: self._read_credentials_secret(settings)) as target,
             trio.open_nursery() as nursery,
         ):
             courier = LogShipper(target, self._delivery)
@@ -137,15 +137,15 @@ class LogExport:
             nursery.start_soon(courier.run)
             nursery.start_soon(self._send_daemon_log, courier, settings.level)
             audit = partial(self._audit.while_leading, partial(self._send_audit, settings, endpoint.set_at_s))
-            nursery.start_soon(keep_running, "the audit log", audit)
-            await self._follow_tasks(courier, nursery, endpoint.set_at_s)
+            nursery.start_soon(run_with_restarts, "the audit log", audit)
+            await self._start_log_readers(courier, nursery, endpoint.set_at_s)
 
     async def _send_audit(self, settings: LoggingSettings, begin_s: float, _term: int) -> None:
         """Export the audit log over a separate connection.
 
         That way, audit records do not queue behind container logs, and sending stops when this node loses leadership.
         """
-        async with open_log_target(settings, lambda: self._secret(settings)) as target:
+        async with open_log_target(settings, lambda: self._read_credentials_secret(settings)) as target:
             await self._audit.send(LogShipper(target, self._delivery), self._delivery, begin_s)
 
     async def _send_daemon_log(self, courier: LogShipper, level: str) -> None:
@@ -159,7 +159,7 @@ class LogExport:
         finally:
             self._daemon.close()
 
-    async def _follow_tasks(self, courier: LogShipper, nursery: trio.Nursery, begin_s: float) -> None:
+    async def _start_log_readers(self, courier: LogShipper, nursery: trio.Nursery, begin_s: float) -> None:
         """Start a log reader for each container on this node as it appears.
 
         `begin_s` is when the export was enabled.
@@ -172,18 +172,18 @@ class LogExport:
                 if task.status.state < TaskState.STARTING:
                     continue
                 for name in ("", *(name for name in task.containers if name != NETWORK_HOLDER)):
-                    origin = self._origin(task, name)
+                    origin = self._make_log_origin(task, name)
                     present.add(origin.id)
                     if origin.id not in known:
                         log_ = ContainerLog(origin, self._containers, courier, self._positions, begin_s=begin_s)
                         follow = partial(self._follow, task, name, log_)
-                        nursery.start_soon(keep_running, f"container {origin.container}", follow)
+                        nursery.start_soon(run_with_restarts, f"container {origin.container}", follow)
             known = present
             self._positions.keep_only(present)
             await self._fsm.watch.wait_past(index)
             await trio.sleep(MIN_SCAN_INTERVAL_S)
 
-    def _origin(self, task: Task, name: str) -> LogOrigin:
+    def _make_log_origin(self, task: Task, name: str) -> LogOrigin:
         return LogOrigin(
             node=self._node_id,
             container=f"{task.name}/{name}" if name else task.name,
@@ -205,18 +205,18 @@ class LogExport:
                 log.info("log_not_read", container=task.name, reason=str(error))
                 await trio.sleep(RETRY_DELAY_S)
                 continue
-            seen = await self._next_run(seen, name)
+            seen = await self._wait_for_task_change(seen, name)
 
-    async def _next_run(self, seen: Task, name: str) -> Task | None:
+    async def _wait_for_task_change(self, seen: Task, name: str) -> Task | None:
         """Wait until the task differs from `seen`, and return it. Return None if the container will not run again."""
         while True:
             task = self._fsm.state.tasks.get(seen.id)
-            if task is None or _status(task, name).final:
+            if task is None or _get_container_status(task, name).final:
                 return None
             if task is not seen:
                 return task
             await self._fsm.watch.wait_until(lambda: self._fsm.state.tasks.get(seen.id) is not seen)
 
 
-def _status(task: Task, name: str) -> TaskStatus:
+def _get_container_status(task: Task, name: str) -> TaskStatus:
     return task.containers.get(name, TaskStatus()) if name else task.status

@@ -46,14 +46,14 @@ _INDEX_ERRORS = re.compile(
 """Matches status 400 errors about the index or the cluster, such as too many shards, rather than a line."""
 
 
-class _Item(Struct, frozen=True):
+class _BulkItem(Struct, frozen=True):
     status: int = 0
     error: Any = None
 
 
 class _BulkResponse(Struct, frozen=True):
     errors: bool
-    items: list[dict[str, _Item]] = []
+    items: list[dict[str, _BulkItem]] = []
 
 
 class BulkResult(Struct, frozen=True):
@@ -68,7 +68,7 @@ class BulkResult(Struct, frozen=True):
     reason: str
 
 
-def encode_bulk(parts: Sequence[LogChunk], index: str) -> bytes:
+def encode_elasticsearch_bulk(parts: Sequence[LogChunk], index: str) -> bytes:
     """Encode a body for Elasticsearch's ``_bulk`` API.
 
     Document IDs are stable, so a retry stores no line twice.
@@ -84,13 +84,15 @@ def encode_bulk(parts: Sequence[LogChunk], index: str) -> bytes:
         }
         if origin.level:
             about["log"] = {"level": origin.level}
-        for time_ns, number, line in part.numbered():
+        for time_ns, number, line in part.enumerate_lines():
             # The ID needs the line number: Elasticsearch drops duplicate IDs, and Docker may write several lines per
             # microsecond.
             id_ = f"{origin.id}-{time_ns}-{line.stream}-{number}"
             rows.append(encode({"create": {"_index": index, "_id": id_}}))
             text = line.text.decode("utf-8", "replace")
-            rows.append(encode({"@timestamp": _rfc3339(time_ns), "message": text, "stream": line.stream, **about}))
+            rows.append(
+                encode({"@timestamp": _format_rfc3339(time_ns), "message": text, "stream": line.stream, **about})
+            )
     return b"\n".join(rows) + b"\n"
 
 
@@ -102,21 +104,21 @@ def parse_bulk_response(body: bytes) -> BulkResult:
     failed = [item for row in answer.items for item in row.values() if item.status >= 400 and item.status != 409]
     refused = sum(map(_is_permanent_error, failed))  # 409 means that an earlier attempt has stored the line.
     first = min(failed, key=_is_permanent_error, default=None)
-    return BulkResult(refused < len(failed), refused, "" if first is None else _explain(first))
+    return BulkResult(refused < len(failed), refused, "" if first is None else _describe_bulk_error(first))
 
 
-def _is_permanent_error(item: _Item) -> bool:
+def _is_permanent_error(item: _BulkItem) -> bool:
     """Return whether an item's error is caused by the line itself, so that a retry is pointless.
 
     Other errors, such as a missing privilege or index, are also reported per line, but can be retried.
     """
     if item.status == 400:
-        return not _INDEX_ERRORS.match(_explain(item))
+        return not _INDEX_ERRORS.match(_describe_bulk_error(item))
     # An ingest pipeline rejects a document with 500.
-    return item.status == 413 or _explain(item).startswith("fail_processor_exception")
+    return item.status == 413 or _describe_bulk_error(item).startswith("fail_processor_exception")
 
 
-def _explain(item: _Item) -> str:
+def _describe_bulk_error(item: _BulkItem) -> str:
     if isinstance(item.error, dict):
         return ": ".join(str(item.error[key]) for key in ("type", "reason") if item.error.get(key))
     return str(item.error or f"status {item.status}")
@@ -136,16 +138,16 @@ def list_loki_streams(parts: Sequence[LogChunk], source: str) -> list[LokiStream
     """Group lines into one Loki stream per container and output stream. `source` is added as a label to all."""
     found: dict[tuple[LogOrigin, str], list[tuple[str, str]]] = {}
     for part in parts:
-        for time_ns, number, line in part.numbered():
+        for time_ns, number, line in part.enumerate_lines():
             values = found.setdefault((part.origin, line.stream), [])
             # Loki measures a line's length after invalid bytes are replaced.
             pieces = _split_utf8(line.text.decode("utf-8", "replace").encode(), LOKI_LINE_BYTES)
             # Offset equal timestamps by nanoseconds, to preserve the order of the lines.
             values += ((str(time_ns + min(at, 999)), piece.decode()) for at, piece in enumerate(pieces, number))
-    return [LokiStream(_label(origin, stream, source), values) for (origin, stream), values in found.items()]
+    return [LokiStream(_make_loki_labels(origin, stream, source), values) for (origin, stream), values in found.items()]
 
 
-def _label(origin: LogOrigin, stream: str, source: str) -> dict[str, str]:
+def _make_loki_labels(origin: LogOrigin, stream: str, source: str) -> dict[str, str]:
     labels = {
         "source": source,
         "node": origin.node,
@@ -167,10 +169,10 @@ def encode_loki_push(streams: Sequence[LokiStream]) -> bytes:
 
 def encode_otlp(parts: Sequence[LogChunk], source: str) -> bytes:
     """Encode log lines as an OTLP ExportLogsServiceRequest."""
-    return b"".join(protobuf.data(1, _resource_logs(part, source)) for part in parts)
+    return b"".join(protobuf.data(1, _encode_resource_logs(part, source)) for part in parts)
 
 
-def _resource_logs(part: LogChunk, source: str) -> bytes:
+def _encode_resource_logs(part: LogChunk, source: str) -> bytes:
     origin = part.origin
     resource = {
         "service.name": origin.app or source,
@@ -185,11 +187,11 @@ def _resource_logs(part: LogChunk, source: str) -> bytes:
             protobuf.encode_fixed64(1, time_ns)
             + protobuf.encode_varint(2, map_severity(origin, line.stream)[0])
             + (protobuf.data(3, origin.level.encode()) if origin.level else b"")
-            + protobuf.data(5, protobuf.any_value(line.text.decode("utf-8", "replace")))
+            + protobuf.data(5, protobuf.encode_any_value(line.text.decode("utf-8", "replace")))
             + protobuf.encode_attributes(6, {"log.iostream": line.stream})
             + protobuf.encode_fixed64(11, time_ns),
         )
-        for time_ns, _, line in part.numbered()
+        for time_ns, _, line in part.enumerate_lines()
     )
     return protobuf.data(1, protobuf.encode_attributes(1, resource)) + protobuf.data(2, records)
 
@@ -204,10 +206,10 @@ def encode_syslog(parts: Sequence[LogChunk], source: str) -> Iterator[bytes]:
         host, app, process = (
             _sanitize_header_field(text) for text in (origin.node, origin.app or source, origin.container)
         )
-        data = f'[hivemind@{_ENTERPRISE} namespace="{_quote(origin.namespace)}" id="{_quote(origin.id)}"]'
+        data = f'[hivemind@{_ENTERPRISE} namespace="{_escape_syslog_param(origin.namespace)}" id="{_escape_syslog_param(origin.id)}"]'
         for line in part.lines:
             priority = 8 + map_severity(origin, line.stream)[1]  # facility 1: user-level messages
-            head = f"<{priority}>1 {_rfc3339(to_nanoseconds(line.timestamp_s))} {host} {app[:48]} {process} - {data} "
+            head = f"<{priority}>1 {_format_rfc3339(to_nanoseconds(line.timestamp_s))} {host} {app[:48]} {process} - {data} "
             for piece in _split_utf8(line.text, SYSLOG_BYTES - len(head)):
                 yield head.encode() + piece
 
@@ -221,7 +223,7 @@ def _split_utf8(text: bytes, size: int) -> Iterator[bytes]:
     yield text
 
 
-def frame_messages(messages: Iterator[bytes]) -> bytes:
+def frame_syslog_messages(messages: Iterator[bytes]) -> bytes:
     """Join syslog messages for TCP or TLS, prefixing each with its length."""
     return b"".join(b"%d %s" % (len(message), message) for message in messages)
 
@@ -231,11 +233,11 @@ def _sanitize_header_field(text: str) -> str:
     return "".join(char if "!" <= char <= "~" else "_" for char in text)[:128] or "-"
 
 
-def _quote(text: str) -> str:
+def _escape_syslog_param(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("]", "\\]")
 
 
-def _rfc3339(time_ns: int) -> str:
+def _format_rfc3339(time_ns: int) -> str:
     seconds, microseconds = divmod((time_ns + 500) // 1000, 10**6)
     moment = datetime.fromtimestamp(seconds, UTC).replace(microsecond=microseconds)
     return moment.isoformat(timespec="microseconds").replace("+00:00", "Z")

@@ -7,27 +7,27 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from runtime.container_access import LogLine, LogLines
-from runtime.engine.log_notices import missing_time
+from runtime.engine.log_notices import make_rotated_away_notice
 
 
-class Position(Struct, frozen=True, array_like=True):
+class LogPosition(Struct, frozen=True, array_like=True):
     """A position in a log: just after the `count`-th line that has the timestamp `time_s`."""
 
     time_s: float
     count: int
 
-    def after(self, lines: LogLines) -> Position:
+    def after(self, lines: LogLines) -> LogPosition:
         """Return the position after `lines`, which must directly follow this position."""
         last_s = lines[-1].timestamp_s
         same = 0
         for line in reversed(lines):
             if line.timestamp_s != last_s:
-                return Position(last_s, same)
+                return LogPosition(last_s, same)
             same += 1
-        return Position(last_s, same + (self.count if last_s == self.time_s else 0))
+        return LogPosition(last_s, same + (self.count if last_s == self.time_s else 0))
 
 
-START = Position(0.0, 0)
+START = LogPosition(0.0, 0)
 
 
 class ResumeFilter:
@@ -37,7 +37,7 @@ class ResumeFilter:
     then inserted.
     """
 
-    def __init__(self, position: Position) -> None:
+    def __init__(self, position: LogPosition) -> None:
         self._position = position
         self._left = position.count
         self._found = False
@@ -50,7 +50,7 @@ class ResumeFilter:
             if line.timestamp_s > time_s or (line.timestamp_s == time_s and not self._left):
                 self._found = True
                 gone = self._left and self._left == self._position.count
-                notice = [missing_time(line.timestamp_s - time_s, line.timestamp_s)] if gone else []
+                notice = [make_rotated_away_notice(line.timestamp_s - time_s, line.timestamp_s)] if gone else []
                 return [*notice, *lines[index:]]
             if line.timestamp_s == time_s:
                 self._left -= 1
@@ -78,15 +78,15 @@ class LogChunk(Struct, frozen=True):
     """Consecutive log lines from one container. `start` is the position just before the first line."""
 
     origin: LogOrigin
-    start: Position
+    start: LogPosition
     lines: LogLines
 
-    def halves(self) -> tuple[LogChunk, LogChunk]:
+    def split_in_half(self) -> tuple[LogChunk, LogChunk]:
         """Split into two halves. Requires at least two lines."""
         first, second = self.lines[: len(self.lines) // 2], self.lines[len(self.lines) // 2 :]
         return LogChunk(self.origin, self.start, first), LogChunk(self.origin, self.start.after(first), second)
 
-    def numbered(self) -> Iterator[tuple[int, int, LogLine]]:
+    def enumerate_lines(self) -> Iterator[tuple[int, int, LogLine]]:
         """Yield (timestamp in nanoseconds, number among lines with that timestamp, line) for each line.
 
         The two numbers are the same every time the log is read, so they identify the line within its stream.

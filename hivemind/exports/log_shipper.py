@@ -77,7 +77,9 @@ class LogShipper:
         if halves is None or size <= self._most_bytes:
             count = sum(len(part.lines) for part in parts)
             try:
-                await self._delivery.insist(partial(self._target.send, parts), count, divisible=halves is not None)
+                await self._delivery.send_with_retries(
+                    partial(self._target.send, parts), count, divisible=halves is not None
+                )
             except RequestTooLarge:
                 self._most_bytes = size // 2
             else:
@@ -101,6 +103,6 @@ def _split_in_half(parts: Sequence[LogChunk]) -> tuple[Sequence[LogChunk], Seque
     if len(parts) > 1:
         return parts[: len(parts) // 2], parts[len(parts) // 2 :]
     if len(parts[0].lines) > 1:
-        first, second = parts[0].halves()
+        first, second = parts[0].split_in_half()
         return [first], [second]
     return None

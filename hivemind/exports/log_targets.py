@@ -15,7 +15,7 @@ from hivemind.exports import log_formats, responses
 from hivemind.exports.delivery import RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
 from hivemind.exports.http_target import HttpTarget
 from hivemind.exports.log_lines import LogChunk
-from hivemind.exports.syslog import Syslog
+from hivemind.exports.syslog import SyslogTarget
 
 LOKI_PATH = "/loki/api/v1/push"
 OTLP_PATH = "/v1/logs"
@@ -38,7 +38,7 @@ async def open_log_target(settings: LoggingSettings, login: Callable[[], bytes |
         yield InvalidTarget(f"{endpoint} is not a valid URL: {error}")
         return
     if url.scheme.startswith("syslog"):
-        target = Syslog(url.scheme, url.hostname or "", port, index)
+        target = SyslogTarget(url.scheme, url.hostname or "", port, index)
         try:
             yield target
         finally:
@@ -74,15 +74,15 @@ class Elasticsearch:
         self._index = index
 
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
-        body = await trio.to_thread.run_sync(log_formats.encode_bulk, parts, self._index)
+        body = await trio.to_thread.run_sync(log_formats.encode_elasticsearch_bulk, parts, self._index)
         answer = await self._http.post(self._url, body, "application/x-ndjson")
         # Per-line errors arrive inside a successful response, so an error status is always about the URL or the server.
-        responses.check_export(self._http.endpoint, answer, final=())
+        responses.check_export_response(self._http.endpoint, answer, final=())
         try:
             result = await trio.to_thread.run_sync(log_formats.parse_bulk_response, answer.content)
         except msgspec.DecodeError as error:
             raise TargetAway(f"{self._http.endpoint} is not an Elasticsearch server: {error}") from error
-        reason = f"{self._http.endpoint}: {responses.shorten(result.reason)}"
+        reason = f"{self._http.endpoint}: {responses.shorten_to_one_line(result.reason)}"
         if result.repeat:
             raise TargetAway(reason)
         return RejectedItems(result.refused, reason) if result.refused else RejectedItems()
@@ -111,17 +111,17 @@ class Loki:
         if divisible and responses.exceeds_loki_rate(answer):
             raise RequestTooLarge(responses.explain_response(endpoint, answer))
         try:
-            responses.check_export(endpoint, answer, responses.PERMANENT_STATUSES)
+            responses.check_export_response(endpoint, answer, responses.PERMANENT_STATUSES)
         except TargetRefuses as error:
             if answer.status_code != 400 or isinstance(error, RequestTooLarge):
                 raise
             count = responses.count_loki_refusals(answer.text, len(streams))
             if count is not None or len(streams) == 1:
                 return RejectedItems(len(streams[0].values) if count is None else count, str(error))
-            return RejectedItems(await self._count_refused(streams), str(error))
+            return RejectedItems(await self._count_rejected_lines(streams), str(error))
         return RejectedItems()
 
-    async def _count_refused(self, streams: Sequence[log_formats.LokiStream]) -> int:
+    async def _count_rejected_lines(self, streams: Sequence[log_formats.LokiStream]) -> int:
         """Count the rejected lines by resending each stream separately. Loki ignores lines that it already has."""
         count = 0
         for number, stream in enumerate(streams):
@@ -143,5 +143,5 @@ class OtlpReceiver:
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         body = await trio.to_thread.run_sync(log_formats.encode_otlp, parts, self._source)
         answer = await self._http.post(self._http.endpoint, body, responses.PROTOBUF)
-        responses.check_export(self._http.endpoint, answer, responses.OTLP_PERMANENT_STATUSES)
+        responses.check_export_response(self._http.endpoint, answer, responses.OTLP_PERMANENT_STATUSES)
         return responses.read_partial_success(answer)

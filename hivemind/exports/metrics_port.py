@@ -12,9 +12,9 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import COLLECTORS, MetricsSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.replica.state_machine import StateMachine
-from hivemind.exports.reconfiguration import follow_settings
+from hivemind.exports.reconfiguration import run_with_current_settings
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 from runtime.supervision.problems import record_problem
@@ -45,16 +45,16 @@ class MetricsPort:
         if self._open is not None:
             where = f"port {self._open.port}, path {self._open.path}"
             return ExportStatus(name="metrics", state="working", message=where, sent=self._answered)
-        if self._settings().port:
+        if self._get_settings().port:
             return ExportStatus(name="metrics", state="failing", message=self._problem or "the port is not open yet")
         return ExportStatus(name="metrics", state="off")
 
     async def run(self) -> None:
         """Serve metrics until cancelled. If another program has the port, keep retrying without failing the daemon."""
-        await follow_settings(self._fsm, self._settings, self._serve)
+        await run_with_current_settings(self._fsm, self._get_settings, self._serve)
 
-    def _settings(self) -> MetricsSettings:
-        return section_of(self._fsm.state.settings, MetricsSettings)
+    def _get_settings(self) -> MetricsSettings:
+        return read_settings_section(self._fsm.state.settings, MetricsSettings)
 
     async def _serve(self, settings: MetricsSettings) -> None:
         if settings.port:

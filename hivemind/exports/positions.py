@@ -10,7 +10,7 @@ import structlog
 import trio
 
 from consensus import durable
-from hivemind.exports.log_lines import Position
+from hivemind.exports.log_lines import LogPosition
 
 log = structlog.get_logger()
 
@@ -23,23 +23,23 @@ class Positions:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._positions: dict[str, Position] = {}
+        self._positions: dict[str, LogPosition] = {}
         self._changed = False
 
     def load(self) -> None:
         """Load the positions from the file. If it is missing or corrupt, start with none."""
         try:
-            self._positions = msgspec.json.decode(self._path.read_bytes(), type=dict[str, Position])
+            self._positions = msgspec.json.decode(self._path.read_bytes(), type=dict[str, LogPosition])
         except FileNotFoundError:
             self._positions = {}
         except (OSError, msgspec.DecodeError) as error:
             log.warning("log_positions_unreadable", reason=str(error))
             self._positions = {}
 
-    def get(self, container_id: str) -> Position | None:
+    def get(self, container_id: str) -> LogPosition | None:
         return self._positions.get(container_id)
 
-    def put(self, container_id: str, position: Position) -> None:
+    def put(self, container_id: str, position: LogPosition) -> None:
         self._positions[container_id] = position
         self._changed = True
 
@@ -60,13 +60,13 @@ class Positions:
             while True:
                 await trio.sleep(SAVE_INTERVAL_S)
                 if self._changed:
-                    data = self._encoded()
+                    data = self._encode_for_saving()
                     await trio.to_thread.run_sync(self._save, data)
         finally:
             if self._changed:
-                self._save(self._encoded())
+                self._save(self._encode_for_saving())
 
-    def _encoded(self) -> bytes:
+    def _encode_for_saving(self) -> bytes:
         self._changed = False
         return msgspec.json.encode(self._positions)
 

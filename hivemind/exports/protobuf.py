@@ -12,31 +12,33 @@ from typing import Any
 
 def encode_varint(number: int, value: int) -> bytes:
     """Encode a field of type uint64, enum or bool."""
-    return _raw_varint(number << 3) + _raw_varint(value)
+    return _encode_raw_varint(number << 3) + _encode_raw_varint(value)
 
 
 def encode_fixed64(number: int, value: int) -> bytes:
-    return _raw_varint(number << 3 | 1) + value.to_bytes(8, "little")
+    return _encode_raw_varint(number << 3 | 1) + value.to_bytes(8, "little")
 
 
 def data(number: int, value: bytes) -> bytes:
     """Encode a length-delimited field: bytes, a string or a nested message."""
-    return _raw_varint(number << 3 | 2) + _raw_varint(len(value)) + value
+    return _encode_raw_varint(number << 3 | 2) + _encode_raw_varint(len(value)) + value
 
 
 def encode_attributes(number: int, values: Mapping[str, str | int]) -> bytes:
     """Encode a repeated field of OTLP KeyValue messages, omitting empty strings."""
     return b"".join(
-        data(number, data(1, key.encode()) + data(2, any_value(value))) for key, value in values.items() if value != ""
+        data(number, data(1, key.encode()) + data(2, encode_any_value(value)))
+        for key, value in values.items()
+        if value != ""
     )
 
 
-def any_value(value: str | int) -> bytes:
+def encode_any_value(value: str | int) -> bytes:
     """Encode an OTLP AnyValue."""
     return encode_varint(3, value) if isinstance(value, int) else data(1, value.encode("utf-8", "replace"))
 
 
-def _raw_varint(value: int) -> bytes:
+def _encode_raw_varint(value: int) -> bytes:
     parts = bytearray()
     while value > 0x7F:
         parts.append(value & 0x7F | 0x80)

@@ -10,12 +10,14 @@ import trio
 
 from consensus.model.tls_settings import TRUSTED_CA
 from consensus.replica.state_machine import StateMachine
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 
 S = TypeVar("S")
 
 
-async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]) -> None:
+async def run_with_current_settings(
+    fsm: StateMachine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]
+) -> None:
     """Run `act` with the settings that `read` returns. When they change, cancel it and run it again.
 
     After an error, `act` is restarted with a delay. A settings change restarts it immediately.
@@ -23,22 +25,22 @@ async def follow_settings(fsm: StateMachine, read: Callable[[], S], act: Callabl
     while True:
         settings = read()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(keep_running, "its settings", partial(act, settings))
+            nursery.start_soon(run_with_restarts, "its settings", partial(act, settings))
             await _wait_for_settings_change(fsm, read, settings)
             nursery.cancel_scope.cancel()
 
 
-async def follow_export(
+async def run_export_unless_suspended(
     fsm: StateMachine, read: Callable[[], S], explain_stop: Callable[[], str], act: Callable[[S], Awaitable[None]]
 ) -> None:
-    """Like `follow_settings`, but suspend the export while `explain_stop` returns a non-empty reason."""
+    """Like `run_with_current_settings`, but suspend the export while `explain_stop` returns a non-empty reason."""
 
     async def act_unless_stopped(seen: tuple[S, bool, object]) -> None:
         if not seen[1]:
             await act(seen[0])
 
     # Also restart when the trusted CAs change, because a target keeps its TLS context.
-    await follow_settings(
+    await run_with_current_settings(
         fsm, lambda: (read(), bool(explain_stop()), fsm.state.settings.get(TRUSTED_CA)), act_unless_stopped
     )
 

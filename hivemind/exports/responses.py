@@ -59,18 +59,18 @@ def check_response(name: str, answer: httpx2.Response, final: Collection[int] = 
     raise TargetAway(reason, min(_MAX_PAUSE_S, parse_retry_after_s(answer)))
 
 
-def check_export(name: str, answer: httpx2.Response, final: Collection[int]) -> None:
+def check_export_response(name: str, answer: httpx2.Response, final: Collection[int]) -> None:
     """Raise the same errors as `check_response`, and also for a 2xx response that means nothing was stored."""
     check_response(name, answer, final)
     if answer.status_code == _LOKI_BLOCKED:
         raise TargetRefuses(explain_response(name, answer))
     if answer.content and _get_media_type(answer) == "text/html":
-        raise TargetAway(f"{name} responded with a web page: {_read_reason(answer)}")
+        raise TargetAway(f"{name} responded with a web page: {_extract_error_message(answer)}")
 
 
 def explain_response(name: str, answer: httpx2.Response) -> str:
     """Return one printable line with the response's status and error message."""
-    return f"{name} responded with {answer.status_code}: {_read_reason(answer) or answer.reason_phrase}"
+    return f"{name} responded with {answer.status_code}: {_extract_error_message(answer) or answer.reason_phrase}"
 
 
 def read_partial_success(answer: httpx2.Response) -> RejectedItems:
@@ -85,7 +85,11 @@ def read_partial_success(answer: httpx2.Response) -> RejectedItems:
         count, reason = int(partial[1]), str(partial.get(2, b""), "utf-8", "replace")
     except (LookupError, TypeError, ValueError):
         return RejectedItems()
-    return RejectedItems(count, f"{answer.url} refuses {count} items: {shorten(reason)}") if count else RejectedItems()
+    return (
+        RejectedItems(count, f"{answer.url} refuses {count} items: {shorten_to_one_line(reason)}")
+        if count
+        else RejectedItems()
+    )
 
 
 def exceeds_loki_rate(answer: httpx2.Response) -> bool:
@@ -110,7 +114,7 @@ def count_loki_refusals(text: str, streams: int) -> int | None:
     return sum(int(group[1] or 1) for group in groups if group) if all(groups) else None
 
 
-def shorten(text: str) -> str:
+def shorten_to_one_line(text: str) -> str:
     """Return the first line of `text`, without control characters."""
     line = (text.strip().splitlines() or [""])[0][:_REASON_LENGTH]
     return "".join(char if char.isprintable() else " " for char in line).strip()
@@ -120,22 +124,22 @@ def _get_media_type(answer: httpx2.Response) -> str:
     return answer.headers.get("content-type", "").partition(";")[0].strip().lower()
 
 
-def _read_reason(answer: httpx2.Response) -> str:
+def _extract_error_message(answer: httpx2.Response) -> str:
     """Extract the error message from a protobuf (google.rpc.Status), JSON, HTML or plain-text body."""
     body, kind = answer.content[:_READ_BYTES], _get_media_type(answer)
     if kind == PROTOBUF:
         try:
-            return shorten(str(protobuf.decode_fields(body).get(2, b""), "utf-8", "replace"))
+            return shorten_to_one_line(str(protobuf.decode_fields(body).get(2, b""), "utf-8", "replace"))
         except (TypeError, ValueError):
             pass  # A proxy may send plain text with the request's content type.
     text = body.decode("utf-8", "replace")
     if kind == "text/html" and (title := re.search("<title>([^<]*)", text, re.IGNORECASE)):
-        return shorten(title[1])
+        return shorten_to_one_line(title[1])
     try:
         found = msgspec.json.decode(text)
     except (msgspec.DecodeError, RecursionError):
-        return shorten(text)
+        return shorten_to_one_line(text)
     for key in ("error", "reason", "message"):
         if isinstance(found, dict):
             found = found.get(key) or found
-    return shorten(found if isinstance(found, str) else " ".join(text.split()))
+    return shorten_to_one_line(found if isinstance(found, str) else " ".join(text.split()))

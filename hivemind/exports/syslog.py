@@ -33,7 +33,7 @@ _ICMP_WAIT_S = 0.05
 """How long to wait for an ICMP "port unreachable" error after sending over UDP."""
 
 
-class Syslog:
+class SyslogTarget:
     """A `LogTarget` for a syslog server. `source` is the app name for the daemon's own lines."""
 
     def __init__(self, scheme: str, host: str, port: int | None, source: str) -> None:
@@ -52,11 +52,13 @@ class Syslog:
                     await self._send_datagrams(parts)
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.TooSlowError) as error:
             await self.aclose()
-            raise TargetAway(f"syslog at {self._host}:{self._port}: {_explain(error)}") from error
+            raise TargetAway(f"syslog at {self._host}:{self._port}: {_describe_root_cause(error)}") from error
         return RejectedItems()
 
     async def _send_framed(self, parts: Sequence[LogChunk]) -> None:
-        data = await trio.to_thread.run_sync(log_formats.frame_messages, log_formats.encode_syslog(parts, self._source))
+        data = await trio.to_thread.run_sync(
+            log_formats.frame_syslog_messages, log_formats.encode_syslog(parts, self._source)
+        )
         if self._connection is not None and self._connection.is_closed():
             await self.aclose()
         if self._connection is None:
@@ -129,7 +131,7 @@ class _Connection:
         return int(struct.unpack("i", fcntl.ioctl(self._socket.fileno(), termios.TIOCOUTQ, bytes(4)))[0])
 
 
-def _explain(error: BaseException) -> str:
+def _describe_root_cause(error: BaseException) -> str:
     """Describe the root cause of `error`, which trio wraps in its own exceptions."""
     if isinstance(error, trio.TooSlowError):
         return f"no progress for {TIMEOUT_S:g} s"

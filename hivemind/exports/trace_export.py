@@ -12,13 +12,13 @@ import trio
 
 from api.interfaces.exports import ExportStatus
 from consensus.model.observability_settings import TracingSettings
-from consensus.model.setting import section_of
-from consensus.queries.security.owners import explain_stop
+from consensus.model.setting import read_settings_section
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports import responses, trace_formats
 from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway, TargetRefuses
 from hivemind.exports.http_target import HttpTarget
-from hivemind.exports.reconfiguration import follow_export
+from hivemind.exports.reconfiguration import run_export_unless_suspended
 from hivemind.exports.spans import Span, SpanId
 
 JAEGER_PATH = "/api/traces"
@@ -58,7 +58,7 @@ class TraceExport:
         self._delivery = Delivery("tracing", rng)
 
     def settings(self) -> TracingSettings:
-        return section_of(self._fsm.state.settings, TracingSettings)
+        return read_settings_section(self._fsm.state.settings, TracingSettings)
 
     def keep(self, span: Span) -> None:
         """Queue `span` for export. Never blocks."""
@@ -68,10 +68,10 @@ class TraceExport:
         self._waiting.append(span)
 
     def status(self) -> ExportStatus:
-        return self._delivery.status(self.settings().endpoint, stop=self._explain_stop())
+        return self._delivery.status(self.settings().endpoint, stop=self._explain_suspension())
 
-    def _explain_stop(self) -> str:
-        return explain_stop(self._fsm.state, "export", "tracing", self._now_s())
+    def _explain_suspension(self) -> str:
+        return explain_stopped_delegate(self._fsm.state, "export", "tracing", self._now_s())
 
     async def test(self) -> str:
         """Send a test span. Return the error message, or "" if the target accepted it."""
@@ -86,7 +86,7 @@ class TraceExport:
 
     async def run(self) -> None:
         """Export spans until cancelled."""
-        await follow_export(self._fsm, self.settings, self._explain_stop, self._export)
+        await run_export_unless_suspended(self._fsm, self.settings, self._explain_suspension, self._export)
 
     async def _export(self, settings: TracingSettings) -> None:
         if not settings.endpoint:
@@ -97,7 +97,7 @@ class TraceExport:
                 await trio.sleep(BATCH_INTERVAL_S)
                 while batch := [self._waiting.popleft() for _ in range(min(BATCH_SPANS, len(self._waiting)))]:
                     try:
-                        await self._delivery.insist(partial(self._send, target, settings, batch), len(batch))
+                        await self._delivery.send_with_retries(partial(self._send, target, settings, batch), len(batch))
                     except trio.Cancelled:
                         self._waiting.extendleft(reversed(batch))  # requeue for the reconfigured target
                         raise
@@ -121,5 +121,5 @@ class TraceExport:
             where = where.rstrip("/") + OTLP_PATH
         body = encode(spans, settings.service_name, self._node_id)
         answer = await target.post(where, body, content_type)
-        responses.check_export(target.endpoint, answer, final)
+        responses.check_export_response(target.endpoint, answer, final)
         return responses.read_partial_success(answer)

@@ -23,18 +23,18 @@ _FLAG_SAMPLED = 1
 def encode_otlp(spans: Sequence[Span], service: str, node: str) -> bytes:
     """Encode spans as an OTLP ExportTraceServiceRequest."""
     resource = protobuf.encode_attributes(1, {"service.name": service, "host.name": node})
-    scope_spans = b"".join(protobuf.data(2, _otlp_span(span)) for span in spans)
+    scope_spans = b"".join(protobuf.data(2, _encode_otlp_span(span)) for span in spans)
     return protobuf.data(1, protobuf.data(1, resource) + protobuf.data(2, scope_spans))
 
 
-def _otlp_span(span: Span) -> bytes:
+def _encode_otlp_span(span: Span) -> bytes:
     fields = [
         protobuf.data(1, span.id.trace),
         protobuf.data(2, span.id.span),
         protobuf.data(5, span.name.encode()),
         protobuf.encode_varint(6, _SERVER if span.is_request else _INTERNAL),
-        protobuf.encode_fixed64(7, _nanoseconds(span.begin_s)),
-        protobuf.encode_fixed64(8, _nanoseconds(span.end_s)),
+        protobuf.encode_fixed64(7, _to_nanoseconds(span.begin_s)),
+        protobuf.encode_fixed64(8, _to_nanoseconds(span.end_s)),
         protobuf.encode_attributes(9, span.attributes),
     ]
     if span.parent:
@@ -47,49 +47,55 @@ def _otlp_span(span: Span) -> bytes:
 
 def encode_jaeger(spans: Sequence[Span], service: str, node: str) -> bytes:
     """Encode spans as a Jaeger Thrift Batch."""
-    process = _string(1, service) + _list(2, [_tag("hostname", node)]) + _STOP
-    return _field(_STRUCT, 1, process) + _list(2, [_jaeger_span(span) for span in spans]) + _STOP
-
-
-def _jaeger_span(span: Span) -> bytes:
-    trace, begin_us = span.id.trace, round(span.begin_s * 1e6)
-    tags = [_tag("span.kind", "server" if span.is_request else "internal")]
-    tags += [_tag(name, value) for name, value in span.attributes.items()]
-    if span.error:
-        tags += [_tag("error", True), _tag("otel.status_description", span.error)]
+    process = _encode_thrift_string(1, service) + _encode_thrift_list(2, [_encode_jaeger_tag("hostname", node)]) + _STOP
     return (
-        _field(_I64, 1, trace[8:])
-        + _field(_I64, 2, trace[:8])
-        + _field(_I64, 3, span.id.span)
-        + _field(_I64, 4, span.parent or bytes(8))
-        + _string(5, span.name)
-        + _field(_I32, 7, struct.pack(">i", _FLAG_SAMPLED))
-        + _field(_I64, 8, struct.pack(">q", begin_us))
-        + _field(_I64, 9, struct.pack(">q", round(span.end_s * 1e6) - begin_us))
-        + _list(10, tags)
+        _encode_thrift_field(_STRUCT, 1, process)
+        + _encode_thrift_list(2, [_encode_jaeger_span(span) for span in spans])
         + _STOP
     )
 
 
-def _tag(name: str, value: str | bool) -> bytes:
+def _encode_jaeger_span(span: Span) -> bytes:
+    trace, begin_us = span.id.trace, round(span.begin_s * 1e6)
+    tags = [_encode_jaeger_tag("span.kind", "server" if span.is_request else "internal")]
+    tags += [_encode_jaeger_tag(name, value) for name, value in span.attributes.items()]
+    if span.error:
+        tags += [_encode_jaeger_tag("error", True), _encode_jaeger_tag("otel.status_description", span.error)]
+    return (
+        _encode_thrift_field(_I64, 1, trace[8:])
+        + _encode_thrift_field(_I64, 2, trace[:8])
+        + _encode_thrift_field(_I64, 3, span.id.span)
+        + _encode_thrift_field(_I64, 4, span.parent or bytes(8))
+        + _encode_thrift_string(5, span.name)
+        + _encode_thrift_field(_I32, 7, struct.pack(">i", _FLAG_SAMPLED))
+        + _encode_thrift_field(_I64, 8, struct.pack(">q", begin_us))
+        + _encode_thrift_field(_I64, 9, struct.pack(">q", round(span.end_s * 1e6) - begin_us))
+        + _encode_thrift_list(10, tags)
+        + _STOP
+    )
+
+
+def _encode_jaeger_tag(name: str, value: str | bool) -> bytes:
     kind = _BOOL_TAG if isinstance(value, bool) else _STRING_TAG
-    content = _field(_BOOL, 5, bytes([value])) if isinstance(value, bool) else _string(3, value)
-    return _string(1, name) + _field(_I32, 2, struct.pack(">i", kind)) + content + _STOP
+    content = (
+        _encode_thrift_field(_BOOL, 5, bytes([value])) if isinstance(value, bool) else _encode_thrift_string(3, value)
+    )
+    return _encode_thrift_string(1, name) + _encode_thrift_field(_I32, 2, struct.pack(">i", kind)) + content + _STOP
 
 
-def _field(kind: int, number: int, value: bytes) -> bytes:
+def _encode_thrift_field(kind: int, number: int, value: bytes) -> bytes:
     return struct.pack(">bh", kind, number) + value
 
 
-def _string(number: int, text: str) -> bytes:
+def _encode_thrift_string(number: int, text: str) -> bytes:
     data = text.encode("utf-8", "replace")
-    return _field(_STRING, number, struct.pack(">i", len(data)) + data)
+    return _encode_thrift_field(_STRING, number, struct.pack(">i", len(data)) + data)
 
 
-def _list(number: int, structs: Iterable[bytes]) -> bytes:
+def _encode_thrift_list(number: int, structs: Iterable[bytes]) -> bytes:
     items = list(structs)
-    return _field(_LIST, number, struct.pack(">bi", _STRUCT, len(items)) + b"".join(items))
+    return _encode_thrift_field(_LIST, number, struct.pack(">bi", _STRUCT, len(items)) + b"".join(items))
 
 
-def _nanoseconds(time_s: float) -> int:
+def _to_nanoseconds(time_s: float) -> int:
     return round(time_s * 1e6) * 1000

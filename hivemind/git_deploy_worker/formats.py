@@ -14,23 +14,23 @@ from typing import Any
 import click
 
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
+from api.formats.compose.loader.loading import FILE_NAMES, find_compose_files, read_project_variables
 from api.formats.compose.loader.references import has_reference
-from api.formats.detection.candidates import describe_unused, find_application
+from api.formats.detection.candidates import summarize_application, warn_of_unused_application
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format, list_manifests
-from api.formats.detection.generation import describe_env_file
+from api.formats.detection.generation import warn_about_env_file
 from consensus.model.expansion import get_allowance
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import DeployError, InvalidInput
-from hivemind.deploying.manifests import limit_files, read_documents
+from hivemind.deploying.manifests import limit_total_document_size, read_documents
 from hivemind.deploying.project import deploy_project
 from hivemind.deploying.project_files import ApplicationOptions, read_project
 from hivemind.deploying.sops import KEY_VARIABLE, Keyring
 from hivemind.deploying.stack_deploy import make_deploys_path
 from hivemind.deploying.stack_inputs import fetch_stack_variables
-from hivemind.deploying.submission import DeployMode, Submission, submit
+from hivemind.deploying.submission import DeployMode, SubmittedDeploy, submit
 from hivemind.git_deploy_worker.paths import Checkout
 from hivemind.progress.changes import show_changes
 from hivemind.progress.connection import OutputConnection
@@ -58,7 +58,7 @@ def deploy_files(connection: OutputConnection, request: DeployRequest) -> None:
     try:
         _deploy_folder(connection, request, checkout, folder)
     finally:
-        for path in checkout.list_used(folder):
+        for path in checkout.list_used_paths_outside(folder):
             click.echo(READ_PATH_PREFIX + path)
 
 
@@ -79,9 +79,13 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
             files = list_manifests(Folder(folder, checkout.read))
     except DetectionError as error:
         raise InvalidInput(str(error)) from None
-    chosen = _OTHER_FORMATS.get(kind) if _is_detected(request) else None
+    chosen = _OTHER_FORMATS.get(kind) if _is_format_auto_detected(request) else None
     remedy = f"`hivemind stack deploy {request.stack} --type dockerfile`"
-    for text in describe_unused(find_application(Folder(folder, checkout.read)), chosen, remedy) if chosen else ():
+    for text in (
+        warn_of_unused_application(summarize_application(Folder(folder, checkout.read)), chosen, remedy)
+        if chosen
+        else ()
+    ):
         warn(text)
     inputs = fetch_stack_variables(connection, request.stack)
     variables, ignores_env = request.variables | inputs.variables, inputs.build.ignore_env_file
@@ -89,10 +93,12 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
     secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
     match kind:
         case "dockerfile":
-            submission = _deploy_project(connection, request, checkout, [], variables, ignores_env=ignores_env)
+            submission = _deploy_compose_project(connection, request, checkout, [], variables, ignores_env=ignores_env)
         case "compose":
             files = files or _find_compose_files(checkout, folder, request, variables | secrets)
-            submission = _deploy_project(connection, request, checkout, files, variables, ignores_env=ignores_env)
+            submission = _deploy_compose_project(
+                connection, request, checkout, files, variables, ignores_env=ignores_env
+            )
         case "helm":
             submission = _deploy_chart(connection, request, folder, files, variables | secrets)
         case _:
@@ -103,7 +109,7 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
     wait_for_submission(connection, submission, None)
 
 
-def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[str, str]) -> dict[str, str]:
+def _read_env_file(folder: Path, read: Callable[[Path], bytes], variables: Mapping[str, str]) -> dict[str, str]:
     try:
         return read_project_variables(folder, None, read, variables)
     except ComposeError as error:
@@ -117,10 +123,10 @@ def _find_compose_files(
 
     Unlike the CLI, this does not search parent directories, where a file would belong to a different project.
     """
-    variables = _read_env(folder, checkout.read, request.commit_variables | variables) | variables
+    variables = _read_env_file(folder, checkout.read, request.commit_variables | variables) | variables
     if given := variables.get("COMPOSE_FILE"):
         return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
-    if not (found := find_files_in(folder)):
+    if not (found := find_compose_files(folder)):
         raise InvalidInput(f"{folder}: expected {FILE_NAMES[0]} in this folder")
     return found
 
@@ -134,7 +140,7 @@ def _make_keyring(request: DeployRequest) -> Keyring:
     return Keyring(lambda: request.age_keys, advice, hide)
 
 
-def _deploy_project(
+def _deploy_compose_project(
     connection: OutputConnection,
     request: DeployRequest,
     checkout: Checkout,
@@ -142,7 +148,7 @@ def _deploy_project(
     variables: dict[str, str],
     *,
     ignores_env: bool,
-) -> Submission:
+) -> SubmittedDeploy:
     """Deploy the compose `files`, or build the working directory as an application if there are none.
 
     `ignores_env` is True if the stack's settings say to ignore ``.env``.
@@ -154,7 +160,7 @@ def _deploy_project(
     given = request.commit_variables | variables
     own = dict(variables)
     if not ignores_env:
-        own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | own
+        own = _read_env_file(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | own
     of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
         request.stack,
@@ -170,15 +176,17 @@ def _deploy_project(
         check=checkout.check_project,
         variables=request.variables,
         secret_values=request.secret_values,
-        application=ApplicationOptions(is_certain=not files, flags="--type dockerfile" * _is_detected(request)),
+        application=ApplicationOptions(
+            is_certain=not files, flags="--type dockerfile" * _is_format_auto_detected(request)
+        ),
     )
     if files:
         used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
         used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
-        for text in describe_env_file(own, used.intersection(own).difference(variables), request.stack):
+        for text in warn_about_env_file(own, used.intersection(own).difference(variables), request.stack):
             click.echo(text)
     if (number := _find_submitted_deploy(connection, request)) is not None:
-        return _resume(request, number)
+        return _resume_submitted_deploy(request, number)
     choices = ConflictChoices(make_deploy_command(request.stack, request.config.files, request.config.profiles))
     return deploy_project(
         connection,
@@ -192,7 +200,7 @@ def _deploy_project(
     )
 
 
-def _is_detected(request: DeployRequest) -> bool:
+def _is_format_auto_detected(request: DeployRequest) -> bool:
     """Return whether neither the user nor an earlier deploy has chosen the build method."""
     return request.config.format == "auto" and not request.config.files
 
@@ -203,14 +211,14 @@ def _deploy_manifests(
     checkout: Checkout,
     files: Sequence[Path],
     variables: dict[str, str],
-) -> Submission:
+) -> SubmittedDeploy:
     for file in files:
         checkout.require(str(file), file)
-    with limit_files():
+    with limit_total_document_size():
         documents = (document for file in files for document in read_documents(str(file)))
         objects = [substitute_variables(document, variables, request.commit_variables) for document in documents]
     if (number := _find_submitted_deploy(connection, request)) is not None:
-        return _resume(request, number)
+        return _resume_submitted_deploy(request, number)
 
     def send(fields: dict[str, Any]) -> dict[str, Any]:
         body = {"objects": objects, "namespace": request.stack, **fields}
@@ -224,43 +232,49 @@ def _deploy_manifests(
 
 def _deploy_chart(
     connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path], variables: dict[str, str]
-) -> Submission:
+) -> SubmittedDeploy:
     from api.formats.helm.charts.model import overlay_values
-    from hivemind.deploying.charts import describe_decrypted, find_release, install_or_upgrade, load_values, make_source
-    from hivemind.progress.release_progress import follow
+    from hivemind.deploying.charts import (
+        find_release,
+        install_or_upgrade,
+        load_values,
+        make_chart_fields,
+        make_decrypted_field,
+    )
+    from hivemind.progress.release_progress import wait_for_release_hooks
 
     values: dict[str, Any] = {}
     keyring = _make_keyring(request)
     for file in files:
-        with limit_files():
+        with limit_total_document_size():
             loaded = load_values(str(file), keyring)
             values = overlay_values(values, substitute_variables(loaded, variables, request.commit_variables))
-    body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_TIMEOUT_S, "detach": True}
+    body = {**make_chart_fields(str(folder), {}), "values": values, "timeout": _HOOK_START_TIMEOUT_S, "detach": True}
     release = find_release(connection, request.stack)
     if release is not None and release["status"].startswith("pending"):
         # The hooks of an earlier attempt are still running, and must not run twice.
-        release = follow(connection, request.stack, exits=False)
+        release = wait_for_release_hooks(connection, request.stack, exits=False)
     if _find_submitted_deploy(connection, request) is None:
-        response = install_or_upgrade(connection, request.stack, body | describe_decrypted(keyring), print_event)
+        response = install_or_upgrade(connection, request.stack, body | make_decrypted_field(keyring), print_event)
         for warning in response["warnings"]:
             warn(warning)
         if not response["status"].startswith("pending"):
-            return Submission(request.stack, {**response, "deploy": _find_submitted_deploy(connection, request)})
-        release = follow(connection, request.stack, exits=False)
+            return SubmittedDeploy(request.stack, {**response, "deploy": _find_submitted_deploy(connection, request)})
+        release = wait_for_release_hooks(connection, request.stack, exits=False)
     if release is None or release["message"]:
         raise DeployError("the release was deleted meanwhile" if release is None else release["message"])
-    return Submission(
+    return SubmittedDeploy(
         request.stack, {"objects": release["apps"], "deploy": _find_submitted_deploy(connection, request)}
     )
 
 
-def _resume(request: DeployRequest, number: int) -> Submission:
+def _resume_submitted_deploy(request: DeployRequest, number: int) -> SubmittedDeploy:
     """Return a submission for the deploy that an earlier attempt of this run already submitted.
 
     Submitting again would repeat the migration, or overwrite a newer deploy that superseded it.
     """
     click.echo(f"an earlier attempt of this run has submitted deploy {number}")
-    return Submission(request.stack, {"objects": [], "deploy": number})
+    return SubmittedDeploy(request.stack, {"objects": [], "deploy": number})
 
 
 def _find_submitted_deploy(connection: OutputConnection, request: DeployRequest) -> int | None:

@@ -28,7 +28,7 @@ def main() -> None:
     os.environ.clear()
     os.environ.update(HOME=str(HOME))
     root = Path(request.checkout)
-    sandbox.confine(root, None, None)
+    sandbox.enter_sandbox(root, None, None)
     try:
         found = describe_checkout(request)
         output = msgspec.msgpack.encode(found)

@@ -29,7 +29,7 @@ from hivemind.git_deploy_worker.paths import HOME
 from hivemind.interruptible import run_interruptible
 from hivemind.terminal.remarks import ExitCode, warn_only_once
 from hivemind.terminal.terminal_text import escape_controls
-from runtime.pipelines.deploy_request import REASON_PREFIX, TRY_AGAIN, DeployRequest
+from runtime.pipelines.deploy_request import REASON_PREFIX, RETRY_EXIT_CODE, DeployRequest
 
 T = TypeVar("T")
 _MEMORY_BYTES = 4 * 1024**3
@@ -67,7 +67,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
     os.environ.clear()
     os.environ.update(HOME=str(HOME), TMPDIR=request.scratch)
-    sandbox.confine(Path(request.checkout), Path(request.scratch), ("127.0.0.1", request.port))
+    sandbox.enter_sandbox(Path(request.checkout), Path(request.scratch), ("127.0.0.1", request.port))
     sys.exit(deploy(LoopbackConnection(request.port, request.token, request.stack), request))
 
 
@@ -79,19 +79,19 @@ def deploy(connection: LoopbackConnection, request: DeployRequest) -> int:
     except* (DeployError, ClientError, OSError) as errors:
         error = first_error(errors)
         # Strip the checkout's path, which differs in each run and means nothing to the user.
-        reason = _describe(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
+        reason = _describe_error(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
         click.echo(REASON_PREFIX + escape_controls(" ".join(reason.splitlines())))
-        code = TRY_AGAIN if _is_temporary(error) else ExitCode.GENERAL
+        code = RETRY_EXIT_CODE if _is_temporary_error(error) else ExitCode.GENERAL
     else:
         code = 0
     return code
 
 
-def _describe(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename}: {error.strerror}"
     return str(error)
 
 
-def _is_temporary(error: BaseException) -> bool:
+def _is_temporary_error(error: BaseException) -> bool:
     return isinstance(error, ServerUnreachable) or (isinstance(error, ApiError) and error.status in RETRYABLE)

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import is_folder, is_remote
+from api.formats.compose.loader.built_images import is_folder, is_remote_context
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.loader.mount_layout import is_local
 from hivemind.deploying.errors import InvalidInput
@@ -33,12 +33,12 @@ class Checkout(Struct, frozen=True):
     root: Path
     used: set[Path] = field(default_factory=set)
 
-    def list_used(self, folder: Path) -> list[str]:
+    def list_used_paths_outside(self, folder: Path) -> list[str]:
         """Return the used paths that are outside `folder`, relative to the checkout's root."""
         outside = (path for path in self.used if path.is_relative_to(self.root) and not path.is_relative_to(folder))
         return sorted({str(path.relative_to(self.root)) if str(path).isprintable() else "." for path in outside})
 
-    def _use(self, path: Path | str) -> None:
+    def _record_used_path(self, path: Path | str) -> None:
         self.used.update((Path(os.path.abspath(path)), Path(os.path.realpath(path))))
 
     def holds(self, path: Path | str) -> bool:
@@ -49,13 +49,13 @@ class Checkout(Struct, frozen=True):
         """Raise InvalidInput, naming the field `place`, if `path` is outside the checkout."""
         if not self.holds(path):
             raise InvalidInput(f"{place}: {ESCAPES_CHECKOUT_MESSAGE}")
-        self._use(path)
+        self._record_used_path(path)
 
     def read(self, path: Path) -> bytes:
         """Read a file in the checkout. Raises OSError, including PermissionError for a path outside it."""
         if not self.holds(path):
             raise PermissionError(errno.EACCES, ESCAPES_CHECKOUT_MESSAGE, str(path))
-        self._use(path)
+        self._record_used_path(path)
         return path.read_bytes()
 
     def check_project(self, project: Project, folder: Path) -> Project:
@@ -71,7 +71,7 @@ class Checkout(Struct, frozen=True):
                     self.require(f"{kind}.{name}.file", item["file"])
         for name, service in project.document["services"].items():
             if service.get("build"):
-                self._check_build(f"services.{name}.build", service["build"])
+                self._check_build_paths(f"services.{name}.build", service["build"])
             for i, mount in enumerate(service.get("volumes", ())):
                 place, source = f"services.{name}.volumes[{i}]", Path(mount.get("source") or "/")
                 if mount["type"] == "bind" and source.is_relative_to(HOME):
@@ -81,7 +81,7 @@ class Checkout(Struct, frozen=True):
                     own.add(source)
         return replace(project, beside=frozenset(own))
 
-    def _check_build(self, place: str, build: dict[str, Any]) -> None:
+    def _check_build_paths(self, place: str, build: dict[str, Any]) -> None:
         context = build.get("context", ".")
         self._check_context(f"{place}.context", context)
         for name, value in (build.get("additional_contexts") or {}).items():
@@ -95,6 +95,6 @@ class Checkout(Struct, frozen=True):
         self.require(f"{place}.dockerfile", Path(context, build.get("dockerfile") or "Dockerfile"))
 
     def _check_context(self, place: str, context: str) -> None:
-        if is_remote(context):
+        if is_remote_context(context):
             raise InvalidInput(f"{place}: expected a directory: add the other repository as a submodule")
         self.require(place, context)

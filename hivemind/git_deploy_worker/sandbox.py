@@ -35,7 +35,7 @@ _ALL_ACCESS = (1 << 13) - 1
 """All access rights of the first Landlock version, from Linux 5.13."""
 
 
-def confine(checkout: Path, scratch: Path | None, api: tuple[str, int] | None) -> None:
+def enter_sandbox(checkout: Path, scratch: Path | None, api: tuple[str, int] | None) -> None:
     """Sandbox this process irreversibly. Call this before starting any thread. Raises OSError.
 
     If `scratch` is None, nothing is writable. If `api` is None, no connection is allowed.

@@ -22,7 +22,7 @@ from hivemind.lifecycle.cluster_init import join_token
 from hivemind.lifecycle.joining import Admission
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
-from hivemind.peer.shared_secret_auth import Vouch, respond_to_challenge
+from hivemind.peer.shared_secret_auth import MembershipStatement, respond_to_challenge
 from hivemind.peer.token import secret_matches
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
 
@@ -32,20 +32,20 @@ _PROPOSE_TIMEOUT_S = 10.0
 _VOTELESS_TIMEOUT_S = 5.0
 
 
-class _Body(Struct, frozen=True):
+class _JoinRequestBody(Struct, frozen=True):
     facts: NodeFacts
 
 
-class _Request(Struct, frozen=True):
+class _JoinRequest(Struct, frozen=True):
     """A join request from a node that has not been authenticated yet."""
 
     node_id: str
     secret: str
     csr_pem: str
-    body: _Body
+    body: _JoinRequestBody
 
 
-class Admissions:
+class JoinHandler:
     """Handles the join requests that arrive on the peer channel.
 
     Args:
@@ -125,16 +125,16 @@ class Admissions:
         if cluster is None:
             raise PeerRefusal("unavailable", "this node does not know its cluster yet")
         token = join_token(cluster, self._identity().member_keys)
-        return respond_to_challenge(request, Vouch(member=True), token)
+        return respond_to_challenge(request, MembershipStatement(member=True), token)
 
-    def _token(self, asked: _Request, address: str) -> JoinToken:
+    def _token(self, asked: _JoinRequest, address: str) -> JoinToken:
         """Return the join token that matches the request's secret. Raises `PeerRefusal` if no usable token does."""
         tokens = self._fsm.state.join_tokens.values()
         token = next((each for each in tokens if secret_matches(asked.secret, each.secret_hash)), None)
         if token is None:
             log.warning("join_denied", node=asked.node_id, address=address, reason="wrong join secret")
             raise PeerRefusal("denied", "the join token's secret is wrong, or the token was revoked")
-        if (problem := token.problem_for(asked.node_id, clock.now_s())) is not None:
+        if (problem := token.explain_refusal(asked.node_id, clock.now_s())) is not None:
             log.warning("join_denied", node=asked.node_id, address=address, reason=problem)
             raise PeerRefusal("denied", problem)
         return token
@@ -149,7 +149,7 @@ class Admissions:
             log.warning("join_denied", node=node_id, reason=committed.outcome.message)
             raise PeerRefusal("conflict", committed.outcome.message)
 
-    async def _add_node(self, asked: _Request) -> None:
+    async def _add_node(self, asked: _JoinRequest) -> None:
         await self._propose(AddNode(node_id=asked.node_id, facts=asked.body.facts), asked.node_id)
         # A node that has lost its log must not vote under its old id: its vote could elect a leader that lacks
         # acknowledged entries.
@@ -159,8 +159,8 @@ class Admissions:
         raise PeerRefusal("unavailable", f"node {asked.node_id!r} is still a voter with its former data directory")
 
 
-def _parse_request(request: Any) -> _Request:
+def _parse_request(request: Any) -> _JoinRequest:
     try:
-        return msgspec.convert(request, _Request)
+        return msgspec.convert(request, _JoinRequest)
     except msgspec.ValidationError as error:
         raise PeerRefusal("invalid", f"invalid join request: {error}") from error

@@ -30,7 +30,7 @@ from hivemind.lifecycle.bootstrap_election import (
     SeedResponse,
     SettingsMismatch,
     Wait,
-    decide,
+    decide_bootstrap_or_join,
 )
 from hivemind.lifecycle.errors import StartupError
 from hivemind.observability import service_manager
@@ -38,7 +38,12 @@ from hivemind.peer.ca import ClusterCA, make_csr, make_key
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import request_secret_proof
-from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID, Vouch, derive_join_secret, respond_to_challenge
+from hivemind.peer.shared_secret_auth import (
+    NO_CLUSTER_ID,
+    MembershipStatement,
+    derive_join_secret,
+    respond_to_challenge,
+)
 from hivemind.peer.token import JoinToken
 from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
@@ -66,7 +71,7 @@ async def negotiate_bootstrap(config: DaemonConfig, node_id: str, join_secret: s
         nursery.cancel_scope.cancel()
 
 
-async def member_token(config: DaemonConfig, node_id: str, join_secret: str) -> JoinToken:
+async def wait_for_member_token(config: DaemonConfig, node_id: str, join_secret: str) -> JoinToken:
     """Wait for a cluster member among the `join` addresses to authenticate, and return its cluster's join token.
 
     Raises:
@@ -74,8 +79,8 @@ async def member_token(config: DaemonConfig, node_id: str, join_secret: str) -> 
     """
     us = _BootstrapPeer(config, node_id, join_secret)
     while True:
-        answers = await us.ask_all(config.join)
-        match decide(config.join, None, answers):
+        answers = await us.query_all_seeds(config.join)
+        match decide_bootstrap_or_join(config.join, None, answers):
             case Join(token):
                 return token
             case Refuse(reason):
@@ -91,24 +96,26 @@ class _BootstrapPeer:
         self._node_id = node_id
         self._join_secret = join_secret
         self._marked_secret = ""
-        self._vouch = Vouch(member=False, instance=secrets.token_hex(16), seeds=_seeds_text(config.join))
+        self._vouch = MembershipStatement(
+            member=False, instance=secrets.token_hex(16), seeds=_format_seeds(config.join)
+        )
         identity, self._token = _make_throwaway_identity(node_id, join_secret)
-        self._own: Address | None = next((seed for seed in config.join if self._is_own(seed)), None)
+        self._own: Address | None = next((seed for seed in config.join if self._is_own_address(seed)), None)
         self.channel = PeerChannel(
             identity, bind=(config.bind, config.peer_port), resolve=lambda _: None, rng=random.Random()
         )
         self.channel.serve_join(self._refuse_join)
-        self.channel.serve_vouch(self._respond)
+        self.channel.serve_secret_proof(self._respond)
 
     async def agree(self) -> Bootstrap | Join:
         logged = ""
         while True:
-            answers = await self.ask_all(self._config.join)
-            match decide(self._config.join, self._own, answers):
+            answers = await self.query_all_seeds(self._config.join)
+            match decide_bootstrap_or_join(self._config.join, self._own, answers):
                 case Wait(reason):
                     if reason != logged:
                         log.info("waiting_for_cluster", reason=reason)
-                        service_manager.started(f"waiting: {reason}")
+                        service_manager.notify_started(f"waiting: {reason}")
                         logged = reason
                 case Refuse(reason):
                     raise StartupError(reason)
@@ -116,7 +123,7 @@ class _BootstrapPeer:
                     return decision
             await trio.sleep(POLL_INTERVAL_S)
 
-    async def ask_all(self, seeds: Iterable[Address]) -> dict[Address, SeedResponse]:
+    async def query_all_seeds(self, seeds: Iterable[Address]) -> dict[Address, SeedResponse]:
         """Query all seed addresses except this machine's own, and return their responses."""
         answers: dict[Address, SeedResponse] = {}
 
@@ -135,9 +142,7 @@ class _BootstrapPeer:
         try:
             vouch, token = await request_secret_proof(seed, self._join_secret, node_id=self._node_id)
             if token is None and vouch.member:
-                vouch, token = await request_secret_proof(
-                    seed, await self._derive_marked_secret(), node_id=self._node_id
-                )
+                vouch, token = await request_secret_proof(seed, await self._derive_bom_secret(), node_id=self._node_id)
         except PeerUnreachable as error:
             return NoResponse(error.reason.removeprefix(f"cannot connect to {seed[0]}:{seed[1]}: "))
         except PeerRefusal as error:
@@ -155,7 +160,7 @@ class _BootstrapPeer:
             return None
         return HasNoCluster() if vouch.seeds == self._vouch.seeds else SettingsMismatch("join")
 
-    async def _derive_marked_secret(self) -> str:
+    async def _derive_bom_secret(self) -> str:
         """Return the join secret derived from the cluster secret with a leading byte-order mark.
 
         Clusters created by 0.6.0 or earlier kept the byte-order mark of their `cluster_secret_file`.
@@ -166,7 +171,7 @@ class _BootstrapPeer:
             )
         return self._marked_secret
 
-    def _is_own(self, seed: Address) -> bool:
+    def _is_own_address(self, seed: Address) -> bool:
         return seed[1] == self._config.peer_port and seed[0] in (self._config.advertise, self._config.bind)
 
     async def _respond(self, address: str, request: Any) -> dict[str, Any]:
@@ -193,5 +198,5 @@ def _make_throwaway_identity(node_id: str, join_secret: str) -> tuple[Identity, 
     return identity, JoinToken(ca.fingerprint, join_secret)
 
 
-def _seeds_text(seeds: Iterable[Address]) -> str:
+def _format_seeds(seeds: Iterable[Address]) -> str:
     return ",".join(sorted({f"{host}:{port}" for host, port in seeds}))

@@ -68,7 +68,9 @@ class Refuse(Struct, frozen=True):
 Decision = Bootstrap | Join | Wait | Refuse
 
 
-def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Address, SeedResponse]) -> Decision:
+def decide_bootstrap_or_join(
+    seeds: Collection[Address], own: Address | None, answers: Mapping[Address, SeedResponse]
+) -> Decision:
     """Decide whether a machine without a cluster should bootstrap, join, wait or give up.
 
     Args:
@@ -83,13 +85,17 @@ def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Add
     machines = sorted(set(seeds))
     majority = len(machines) // 2 + 1
     different = [seed for seed, answer in answers.items() if isinstance(answer, SettingsMismatch)]
-    problems = "; ".join(f"{_text(seed)} {_problem(answers[seed])}" for seed in machines if _has_problem(answers, seed))
+    problems = "; ".join(
+        f"{_format_address(seed)} {_describe_seed_response(answers[seed])}"
+        for seed in machines
+        if _has_problem(answers, seed)
+    )
     if len(machines) - len(different) < majority:
         return Refuse(f"{problems}. Expected the same join and cluster_secret on all machines")
     if own is None:
         return Wait(f"no cluster yet, and this machine is not listed in join: {problems or 'all others wait, too'}")
     if own != machines[0]:
-        return Wait(f"{_text(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else ""))
+        return Wait(f"{_format_address(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else ""))
     unfounded = 1 + sum(isinstance(answer, HasNoCluster) for answer in answers.values())
     if unfounded >= majority:
         return Bootstrap()
@@ -102,7 +108,7 @@ def _has_problem(answers: Mapping[Address, SeedResponse], seed: Address) -> bool
     return isinstance(answers.get(seed), SettingsMismatch | NoResponse)
 
 
-def _problem(answer: SeedResponse) -> str:
+def _describe_seed_response(answer: SeedResponse) -> str:
     match answer:
         case SettingsMismatch(setting):
             return f"has another {setting}"
@@ -112,5 +118,5 @@ def _problem(answer: SeedResponse) -> str:
             return "is ready"
 
 
-def _text(seed: Address) -> str:
+def _format_address(seed: Address) -> str:
     return f"{seed[0]}:{seed[1]}"

@@ -18,7 +18,7 @@ import trio
 from consensus import durable
 from hivemind.cluster.duplicates import PROBE_TIMEOUT_S, describe_duplicate
 from hivemind.lifecycle.errors import StartupError
-from hivemind.peer.client import greet
+from hivemind.peer.client import check_handshake
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import identify_peer
 from hivemind.peer.messages import Claim
@@ -52,14 +52,16 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
     Raises:
         StartupError: this daemon is a clone.
     """
-    recorded = await trio.to_thread.run_sync(_read_refusal, data_dir)
+    recorded = await trio.to_thread.run_sync(_read_duplicate_marker, data_dir)
     while True:
         # A known clone still contacts the members, so that the alert is raised again for as long as the clone exists.
         refusal = await _check_with_peers(identity, claim, nodes)
         if isinstance(refusal, NodeDuplicated):
             await exit_as_duplicate(data_dir, refusal.reason)
         if recorded is not None:
-            raise StartupError(_explain(data_dir, f"at an earlier start, this daemon was refused: {recorded}"))
+            raise StartupError(
+                _explain_duplicate(data_dir, f"at an earlier start, this daemon was refused: {recorded}")
+            )
         if refusal is None:
             return
         log.warning("name_in_use", reason=refusal.reason, action="waiting for the cluster to decide")
@@ -74,7 +76,7 @@ async def _check_with_peers(identity: Identity, claim: Claim, nodes: Mapping[str
 
     async def ask(node_id: str, address: Address) -> None:
         try:
-            await greet(trust, node_id, address, claim)
+            await check_handshake(trust, node_id, address, claim)
             is_original = node_id == identity.node_id  # An older version accepts its clone.
         except NameInUse as refusal:
             refusals.append(refusal)
@@ -112,17 +114,17 @@ async def _has_same_key(identity: Identity, address: Address) -> bool:
 async def exit_as_duplicate(data_dir: Path, fact: str) -> NoReturn:
     """Record that this daemon was rejected as a duplicate, and raise `StartupError`."""
     await trio.to_thread.run_sync(_write_refusal, data_dir, fact)
-    raise StartupError(_explain(data_dir, fact))
+    raise StartupError(_explain_duplicate(data_dir, fact))
 
 
-def _explain(data_dir: Path, fact: str) -> str:
+def _explain_duplicate(data_dir: Path, fact: str) -> str:
     return (
         f"{fact}. If {data_dir} is a copy, empty it to join as a new node. To use this machine instead, shut the other"
         f" one down permanently, and run `hivemind admin readmit --from {shlex.quote(str(data_dir))}`"
     )
 
 
-def _read_refusal(data_dir: Path) -> str | None:
+def _read_duplicate_marker(data_dir: Path) -> str | None:
     try:
         return (data_dir / FILE).read_text(errors="replace").strip()
     except FileNotFoundError:
@@ -130,7 +132,7 @@ def _read_refusal(data_dir: Path) -> str | None:
 
 
 def _write_refusal(data_dir: Path, fact: str) -> None:
-    if _read_refusal(data_dir) != fact:
+    if _read_duplicate_marker(data_dir) != fact:
         (data_dir / FILE).parent.mkdir(mode=0o700, exist_ok=True)
         durable.write(data_dir / FILE, f"{fact}\n".encode())
 
@@ -140,7 +142,7 @@ def readmit(data_dir: Path) -> bool:
 
     Does blocking I/O, and may raise `OSError`.
     """
-    if _read_refusal(data_dir) is None:
+    if _read_duplicate_marker(data_dir) is None:
         return False
     (data_dir / FILE).unlink()
     return True

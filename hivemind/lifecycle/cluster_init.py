@@ -25,7 +25,7 @@ _JOIN_SECRET_BYTES = 20
 _PASSWORD_BYTES = 15
 
 
-class Founding(Struct, frozen=True):
+class ClusterInitResult(Struct, frozen=True):
     """The result of initializing a cluster: the first node's identity, and the command that creates the cluster.
 
     `admin_password` is the plaintext password. The command contains only its hash.
@@ -45,7 +45,7 @@ async def init_cluster(
     member_keys: Sequence[bytes] = (),
     network: Network | None = None,
     join_secret: str | None = None,
-) -> Founding:
+) -> ClusterInitResult:
     """Generate a new cluster's CA, keys, join secret and admin user.
 
     Args:
@@ -84,7 +84,7 @@ async def init_cluster(
     admin = User(
         id=ADMIN, username=ADMIN, password_hash=await hash_password(password), role=Role.ADMIN, created_at_s=now_s
     )
-    return Founding(identity, FoundCluster(cluster=cluster, admin=admin), password)
+    return ClusterInitResult(identity, FoundCluster(cluster=cluster, admin=admin), password)
 
 
 def join_token(cluster: Cluster, member_keys: Sequence[bytes]) -> JoinToken:

@@ -92,6 +92,6 @@ async def join_cluster(
                 return identity, admission
         pause_s = _BACKOFF_S[min(attempt, len(_BACKOFF_S) - 1)]
         log.info("join_retry", after_s=pause_s)
-        service_manager.started("waiting: no member of the cluster admits this node yet")
+        service_manager.notify_started("waiting: no member of the cluster admits this node yet")
         await trio.sleep(pause_s)
         attempt += 1

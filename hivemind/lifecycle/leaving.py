@@ -19,9 +19,14 @@ from consensus.queries.apps.stop_order import compute_max_stop_s
 from consensus.queries.network.addresses import list_transferable_addresses
 from consensus.queries.nodes.leaving import explain_last_node
 from consensus.queries.stacks.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_moves import Hold, list_holds, list_mirrored, list_written
+from consensus.queries.volumes.volume_moves import (
+    DrainBlocker,
+    list_drain_blockers,
+    list_mirror_blockers,
+    list_writer_blockers,
+)
 from consensus.raft import RaftError, RaftNode
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -85,7 +90,7 @@ class LeaveHandler:
         state = self._fsm.state
         if reason := explain_last_node(state, self._node_id):
             raise PeerRefusal("conflict", reason)
-        for hold in list_written(state, self._node_id) if self._has_others() else ():
+        for hold in list_writer_blockers(state, self._node_id) if self._has_other_nodes() else ():
             if hold.pinned:
                 raise PeerRefusal("conflict", hold.message)
         self._asked.set()
@@ -96,7 +101,7 @@ class LeaveHandler:
         await self._asked.wait()
         while reason := await self._remove() if await self._drain() else "the node was activated":
             log.warning("leaving_given_up", reason=reason)
-            service_manager.started(f"node {self._node_id} runs")
+            service_manager.notify_started(f"node {self._node_id} runs")
             self._asked = trio.Event()
             await self._asked.wait()
         await self._wait_until_non_voter()
@@ -125,25 +130,25 @@ class LeaveHandler:
         log.info("leaving", node=self._node_id)
         service_manager.leaving()
         await self._propose_until_committed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
-        if not await self._until_volumes_moved():
+        if not await self._wait_until_volumes_moved():
             return False
         state = self._fsm.state
         stops_s = (compute_max_stop_s(state.resolve_spec(task)) for task in state.list_node_tasks(self._node_id))
         with trio.move_on_after(DRAIN_TIMEOUT_S + max(stops_s, default=0.0)) as scope:
-            await self._until_empty()
+            await self._wait_until_drained()
         if scope.cancelled_caught:
             log.warning("leaving_undrained", tasks=[task.id for task in self._fsm.state.list_node_tasks(self._node_id)])
         await self._hand_over()
         await self._transfer_leadership()
         # Check again: another node may have been lost in the meantime, leaving this node with the only copy of a
         # volume.
-        return await self._until_volumes_moved()
+        return await self._wait_until_volumes_moved()
 
-    async def _until_volumes_moved(self) -> bool:
+    async def _wait_until_volumes_moved(self) -> bool:
         """Wait until no replicated volume or operation needs this node. Return False if the drain is cancelled."""
         logged: list[str] = []
         try:
-            while holds := self._list_holds():
+            while holds := self._list_leave_blockers():
                 if not self._fsm.state.nodes[self._node_id].draining:
                     return False
                 if (reasons := [hold.message for hold in holds]) != logged:
@@ -166,30 +171,34 @@ class LeaveHandler:
         else:
             end_problem("leaving_waits")
 
-    def _list_holds(self) -> list[Hold]:
+    def _list_leave_blockers(self) -> list[DrainBlocker]:
         """Return the volumes and operations that keep this node from leaving.
 
         A mirror that no other node can replace does not block leaving, because the volume's writer node still has the
         data.
         """
         state = self._fsm.state
-        if self._node_id not in state.nodes or not self._has_others():
+        if self._node_id not in state.nodes or not self._has_other_nodes():
             return []
-        mirrored = list_mirrored(state, self._node_id)
-        replaced = (hold for hold in mirrored if not hold.blocked or _has_free_host(state, hold.volume))
+        mirrored = list_mirror_blockers(state, self._node_id)
+        replaced = (hold for hold in mirrored if not hold.blocked or _has_node_for_new_mirror(state, hold.volume))
         claims = list_node_conflicts(state, Step.LEAVE, self._node_id)
-        return [*list_holds(state, self._node_id), *replaced, *(Hold("", describe_wait(each)) for each in claims)]
+        return [
+            *list_drain_blockers(state, self._node_id),
+            *replaced,
+            *(DrainBlocker("", describe_wait(each)) for each in claims),
+        ]
 
     async def _propose_until_committed(self, command: SetMaintenance | RemoveNode) -> str:
         """Propose the command until the cluster responds. Return the reason for a rejection, or ""."""
         # Stop once removed: the leader rejects a removed node's proposals, including the retry of a slow one.
         while self._node_id not in self._fsm.state.removed_nodes:
-            if (attempt := await try_command(self._proposer, command)).is_answered:
+            if (attempt := await try_propose(self._proposer, command)).is_answered:
                 return attempt.problem
             await trio.sleep(_RETRY_S)
         return ""
 
-    async def _until_empty(self) -> None:
+    async def _wait_until_drained(self) -> None:
         while True:
             index = self._fsm.watch.index
             state = self._fsm.state
@@ -204,7 +213,7 @@ class LeaveHandler:
 
         If this node is the only voter, the orchestrator first promotes another node (orchestrator/nodes/voters.py).
         """
-        while self._raft.is_leader and self._has_others():
+        while self._raft.is_leader and self._has_other_nodes():
             seen = self._raft.leadership
             if len(seen.voters) > 1:
                 try:
@@ -212,9 +221,9 @@ class LeaveHandler:
                 except RaftError as error:
                     log.warning("leadership_not_transferred", reason=str(error))
             with trio.move_on_after(_RETRY_S):
-                await self._raft.wait_leadership(seen)
+                await self._raft.wait_leadership_change(seen)
 
-    def _has_others(self) -> bool:
+    def _has_other_nodes(self) -> bool:
         return any(node_id != self._node_id for node_id in self._fsm.state.nodes)
 
     async def _wait_until_non_voter(self) -> None:
@@ -223,20 +232,20 @@ class LeaveHandler:
         There is no timeout: if a node left while its vote still counted, the others might lose their quorum.
         """
         seen = self._raft.leadership
-        while self._node_id in seen.voters and self._has_others():
+        while self._node_id in seen.voters and self._has_other_nodes():
             with trio.move_on_after(VOTE_WARNING_S) as scope:
-                seen = await self._raft.wait_leadership(seen)
+                seen = await self._raft.wait_leadership_change(seen)
             if scope.cancelled_caught:
                 log.warning("leaving_waits_for_voteless", voters=seen.voters, leader=seen.leader_id)
 
 
-def _has_free_host(state: State, volume: str) -> bool:
+def _has_node_for_new_mirror(state: State, volume: str) -> bool:
     """Return whether a node is available for another mirror of the volume, even if none has been chosen yet."""
     group = state.volume_groups[state.group_by_volume[volume]]
-    return any(list_free_hosts(state, group, MountLayout(state).make_hosts(group.volumes)))
+    return any(list_free_hosts(state, group, MountLayout(state).make_host_evaluator(group.volumes)))
 
 
-async def until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:
+async def wait_until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:
     """Wait until the agent has removed the last container that has `own_labels`."""
     while True:
         try:

@@ -64,7 +64,7 @@ async def obtain_identity(
     try:
         identity = await trio.to_thread.run_sync(Identity.load, config.data_dir)
     except IdentityMissing:
-        return await _new_identity(config, facts, hash_password=hash_password, announce=announce)
+        return await _bootstrap_or_join(config, facts, hash_password=hash_password, announce=announce)
     except IdentityBroken as error:
         raise StartupError(f"{error}. Restore it from a backup, or empty {config.data_dir} and join again") from error
     if config.name is not None and config.name != identity.node_id:
@@ -81,19 +81,21 @@ async def obtain_identity(
     if not may_join:
         raise StartupError(
             f"the certificate of node {identity.node_id!r} has expired: start it with --join and --token to renew it,"
-            f" or set this machine's clock if {_day(now_s())} is not today's date. If no other node runs, renew it"
+            f" or set this machine's clock if {_format_date(now_s())} is not today's date. If no other node runs, renew it"
             f" with `hivemind admin renew --from {shlex.quote(str(config.data_dir))}`"
         )
     log.warning(
         "log_missing" if lacks_log else "certificate_expired", node=identity.node_id, action="joining again by token"
     )
     if config.cluster_secret is not None:
-        join_secret = await _join_secret(config.cluster_secret)
-        token = await bootstrap.member_token(config, identity.node_id, join_secret)
+        join_secret = await _derive_secret_in_thread(config.cluster_secret)
+        token = await bootstrap.wait_for_member_token(config, identity.node_id, join_secret)
     else:
-        token = _given_token(config)
+        token = _parse_configured_token(config)
     patience_s = config.restart_grace_s + _LOST_DETECTION_S if lacks_log else 0.0
-    return await _join(config, identity.node_id, facts, config.join, token, known=not lacks_log, patience_s=patience_s)
+    return await _join_and_save_identity(
+        config, identity.node_id, facts, config.join, token, known=not lacks_log, patience_s=patience_s
+    )
 
 
 async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, now_s: float) -> None:
@@ -115,7 +117,7 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
     await clones.refuse_clone(identity, Claim(boot_id, config.advertise, config.peer_port), config.data_dir, nodes)
     if expired and seeds.clock_is_ahead(met.values(), now_s):
         raise StartupError(
-            f"this machine's clock says {_day(now_s)}, but then the certificates of running members would have expired:"
+            f"this machine's clock says {_format_date(now_s)}, but then the certificates of running members would have expired:"
             " set the clock"
         )
     if config.join:
@@ -128,11 +130,11 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
             log.warning("join_not_checked", cluster=identity.cluster_id, reason="none of the members in join responds")
 
 
-def _day(time_s: float) -> str:
+def _format_date(time_s: float) -> str:
     return format_utc(time_s)[:10]
 
 
-async def _new_identity(
+async def _bootstrap_or_join(
     config: DaemonConfig,
     facts: NodeFacts,
     *,
@@ -144,15 +146,17 @@ async def _new_identity(
     found = partial(_create_cluster, config, node_id, hash_password=hash_password, announce=announce)
     if config.cluster_secret is None:
         if config.join:
-            return await _join(config, node_id, facts, config.join, _given_token(config), known=False)
+            return await _join_and_save_identity(
+                config, node_id, facts, config.join, _parse_configured_token(config), known=False
+            )
         return await found(join_secret=None)
-    join_secret = await _join_secret(config.cluster_secret)
+    join_secret = await _derive_secret_in_thread(config.cluster_secret)
     if config.join:
         async with bootstrap.negotiate_bootstrap(config, node_id, join_secret) as decision:
             match decision:
                 case Join(token, members):
                     others = tuple(seed for seed in config.join if seed not in members)
-                    return await _join(config, node_id, facts, members + others, token, known=False)
+                    return await _join_and_save_identity(config, node_id, facts, members + others, token, known=False)
                 case Bootstrap():
                     log.info("founding", reason="the first of join, and most of the others have no cluster either")
     return await found(join_secret=join_secret)
@@ -166,7 +170,7 @@ def _check_admin_password(password: str | None) -> None:
         raise StartupError(f"admin_password: {weakness}")
 
 
-async def _join_secret(cluster_secret: str) -> str:
+async def _derive_secret_in_thread(cluster_secret: str) -> str:
     return await trio.to_thread.run_sync(derive_join_secret, cluster_secret)
 
 
@@ -202,7 +206,7 @@ async def _network(config: DaemonConfig) -> Network:
     except OverlayError as error:
         log.warning("networks_not_known", reason=str(error))
     try:
-        containers, services = ranges.choose(own, config.overlay_range, config.service_range)
+        containers, services = ranges.choose_ranges(own, config.overlay_range, config.service_range)
     except OverlayError as error:
         raise StartupError(str(error)) from error
     if (containers, services) != (DEFAULT_RANGE, DEFAULT_SERVICE_RANGE):
@@ -210,7 +214,7 @@ async def _network(config: DaemonConfig) -> Network:
     return Network(ranges=(containers,), service_range=services, encryption=config.overlay_encryption or Encryption.OFF)
 
 
-def _given_token(config: DaemonConfig) -> JoinToken:
+def _parse_configured_token(config: DaemonConfig) -> JoinToken:
     if config.token is None:
         raise StartupError(
             "token: expected a join token (--token or --token-file); `hivemind cluster token` prints it. Or set the"
@@ -222,7 +226,7 @@ def _given_token(config: DaemonConfig) -> JoinToken:
         raise StartupError(str(error)) from error
 
 
-async def _join(
+async def _join_and_save_identity(
     config: DaemonConfig,
     node_id: str,
     facts: NodeFacts,

@@ -28,7 +28,7 @@ _TRANSFER_TIMEOUT_S = 1.0
 _ANNOUNCE_TIMEOUT_S = 1.5
 
 
-class Presence:
+class NodeAnnouncer:
     """Announces this node's starts and restarts to the cluster.
 
     Args:

@@ -36,15 +36,17 @@ class RemovalWatcher:
         """
         reasons: list[str] = []
         async with trio.open_nursery() as nursery:
-            for source in (self._by_log, self._by_members):
-                nursery.start_soon(self._first, source, reasons, nursery.cancel_scope)
+            for source in (self._wait_for_removal_in_log, self._wait_for_peer_rejections):
+                nursery.start_soon(self._record_first_reason, source, reasons, nursery.cancel_scope)
         return reasons[0]
 
-    async def _first(self, source: Callable[[], Awaitable[str]], reasons: list[str], scope: trio.CancelScope) -> None:
+    async def _record_first_reason(
+        self, source: Callable[[], Awaitable[str]], reasons: list[str], scope: trio.CancelScope
+    ) -> None:
         reasons.append(await source())
         scope.cancel()
 
-    async def _by_log(self) -> str:
+    async def _wait_for_removal_in_log(self) -> str:
         """Wait for the removal to appear in the Raft log.
 
         Catches up with the leader first, because the log replayed at startup may contain an earlier removal.
@@ -58,7 +60,7 @@ class RemovalWatcher:
             await self._fsm.watch.wait_until(find_reason)
         return reason
 
-    async def _by_members(self) -> str:
+    async def _wait_for_peer_rejections(self) -> str:
         """Wait until the members keep rejecting this node as removed.
 
         Rejections count only while there is no known leader, because a leader that accepts this node is authoritative.

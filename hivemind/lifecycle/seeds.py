@@ -74,7 +74,7 @@ def check_membership(identity: Identity, met: Mapping[str, UnverifiedPeer], toke
     if met:
         where, other = next(iter(met.items()))
         problem = f"{where} belongs to cluster {other.cluster_id}"
-    elif _names_another_cluster(token, identity):
+    elif _is_other_clusters_token(token, identity):
         problem = "the join token belongs to another cluster"
     else:
         return
@@ -92,7 +92,7 @@ def clock_is_ahead(met: Iterable[UnverifiedPeer], now_s: float) -> bool:
     return any(other.certificate.not_valid_after_utc.timestamp() < now_s for other in met)
 
 
-def _names_another_cluster(token: str | None, identity: Identity) -> bool:
+def _is_other_clusters_token(token: str | None, identity: Identity) -> bool:
     try:
         named = parse_token(token or "").fingerprint
     except TokenInvalid:

@@ -39,7 +39,7 @@ _REMOVAL_S = 5.0
 _POLL_S = 0.5
 
 
-class Shutdown:
+class ShutdownHandover:
     """Hands this node's volumes over at shutdown. `hand_over` is the first step when the daemon stops.
 
     Args:
@@ -67,14 +67,14 @@ class Shutdown:
 
         Return when every group has moved or cannot move in time.
         """
-        if not any(group.mirrors for group in self._list_written()) or not await self._is_final():
+        if not any(group.mirrors for group in self._list_writer_groups()) or not await self._is_final():
             return
-        service_manager.delay_stop("handing volumes over to their replicas", MAX_HANDOVER_S + _REST_OF_STOP_S)
+        service_manager.extend_stop_timeout("handing volumes over to their replicas", MAX_HANDOVER_S + _REST_OF_STOP_S)
         # Fix the list now: another node that is also shutting down must not get its own volumes back.
-        volumes = [group.volumes[0] for group in self._list_written() if group.mirrors]
+        volumes = [group.volumes[0] for group in self._list_writer_groups() if group.mirrors]
         async with trio.open_nursery() as nursery:
             for volume in volumes:
-                nursery.start_soon(self._move, volume)
+                nursery.start_soon(self._hand_over_volume, volume)
         # Wait for the moved data to be deleted. The next daemon could not tell that it is unchanged, and would report
         # it as retained data.
         with trio.move_on_after(_REMOVAL_S):
@@ -84,37 +84,37 @@ class Shutdown:
     def _has_moved_data(self) -> bool:
         return any(each.moved and each.node_id == self._node_id for each in self._fsm.state.discarded_copies.values())
 
-    def _list_written(self) -> list[VolumeGroup]:
+    def _list_writer_groups(self) -> list[VolumeGroup]:
         return [group for _, group in sorted(self._fsm.state.volume_groups.items()) if group.writer == self._node_id]
 
-    def _find_written(self, volume: str) -> VolumeGroup | None:
+    def _find_writer_group(self, volume: str) -> VolumeGroup | None:
         group = find_group(self._fsm.state, volume)
         return group if group is not None and group.writer == self._node_id else None
 
-    async def _move(self, volume: str) -> None:
+    async def _hand_over_volume(self, volume: str) -> None:
         with catch_and_report(f"volume {volume}"):
             problem = f"the move took longer than {MAX_HANDOVER_S:g} s"
             with trio.move_on_after(MAX_HANDOVER_S):
-                problem = await self._try_targets(volume)
+                problem = await self._try_handover_targets(volume)
             if not problem:
                 log.info("volume_handed_over", volume=volume)
                 return
             log.warning("volume_not_handed_over", volume=volume, reason=problem)
             await self._cancel(volume, problem)
 
-    async def _try_targets(self, volume: str) -> str:
+    async def _try_handover_targets(self, volume: str) -> str:
         """Try to move the volume's group to each suitable node in turn. Return "" on success, or else the reason."""
         tried: set[str] = set()
         problem = "no node with a complete replica is ready and can run its apps"
-        while (group := self._find_written(volume)) is not None:
+        while (group := self._find_writer_group(volume)) is not None:
             if group.handover is not None:
                 tried.add(group.handover.to)
-                if obstacle := await self._wait_for_end(volume, group.handover):
+                if obstacle := await self._wait_for_handover_end(volume, group.handover):
                     return obstacle
-                after = self._find_written(volume)
+                after = self._find_writer_group(volume)
                 problem = after.setback.problem if after is not None and after.setback is not None else problem
                 continue
-            to = next((each for each in _list_current_targets(self._fsm.state, group) if each not in tried), None)
+            to = next((each for each in _list_synced_targets(self._fsm.state, group) if each not in tried), None)
             if to is None:
                 return problem
             tried.add(to)
@@ -126,10 +126,10 @@ class Shutdown:
                 problem = committed.outcome.message
         return ""
 
-    async def _wait_for_end(self, volume: str, handover: Handover) -> str:
+    async def _wait_for_handover_end(self, volume: str, handover: Handover) -> str:
         """Wait until the handover finishes or is cancelled, and return "". If waiting is futile, return the reason."""
         led_at_s = trio.current_time()
-        while (group := self._find_written(volume)) is not None and group.handover is not None:
+        while (group := self._find_writer_group(volume)) is not None and group.handover is not None:
             if group.handover.since_s != handover.since_s:
                 break
             target = self._fsm.state.nodes.get(handover.to)
@@ -145,7 +145,7 @@ class Shutdown:
 
     async def _cancel(self, volume: str, problem: str) -> None:
         """Cancel this shutdown's handover, which would otherwise stop the apps again after the reboot."""
-        group = self._find_written(volume)
+        group = self._find_writer_group(volume)
         if group is None or group.handover is None or group.handover.reason != "shutdown":
             return
         try:
@@ -154,9 +154,11 @@ class Shutdown:
             log.warning("move_not_cancelled", volume=volume, reason=str(error))
 
 
-def _list_current_targets(state: State, group: VolumeGroup) -> list[str]:
+def _list_synced_targets(state: State, group: VolumeGroup) -> list[str]:
     """Return the target nodes that need only an incremental sync. A full copy is unlikely to finish in time."""
     current = list_intact_mirrors(state, group)
     return [
-        each for each in list_targets(state, group, MountLayout(state).make_hosts(group.volumes)) if each in current
+        each
+        for each in list_targets(state, group, MountLayout(state).make_host_evaluator(group.volumes))
+        if each in current
     ]

@@ -45,11 +45,11 @@ def restore_cluster(
         old = policy.access.target
         if isinstance(old, S3Target) and (old.endpoint, old.bucket) == (target.endpoint, target.bucket):
             target = replace(target, access_key_id=old.access_key_id, secret_key_sealed=old.secret_key_sealed)
-    prepare = partial(initial_state.prepare, plan, target, keys.seal, node_id)
-    new = restoring.make_cluster(
+    prepare = partial(initial_state.prepare_initial_state, plan, target, keys.seal, node_id)
+    new = restoring.bootstrap_from_backup(
         plan.image, node_id, plan.saved.member_keys, reset_admin=reset_admin, rehearsal=rehearsal, prepare=prepare
     )
-    labels = initial_state.merge_labels(before)
+    labels = initial_state.merge_lost_node_labels(before)
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_foreign_files(data_dir)
     if (pid := find_daemon_pid(data_dir)) is not None:
@@ -59,9 +59,9 @@ def restore_cluster(
         restoring.write_node(new, data_dir, term=1, labels=labels)
     lost = [
         *missing_resources.list_unrestored(new.image.state, initial_state.list_restored_volumes(plan), plan.blobs),
-        *missing_resources.list_included_paths(
+        *missing_resources.list_unrestored_host_paths(
             new.image.state, {each.host_path for own in plan.stacks for each in own.host_paths}
         ),
-        *missing_resources.list_unplaceable(new.image.state, {**labels, "node.id": node_id}),
+        *missing_resources.list_unplaceable_apps(new.image.state, {**labels, "node.id": node_id}),
     ]
-    return restoring.summarize(new, plan.saved_at_s, lost)
+    return restoring.summarize_restore(new, plan.saved_at_s, lost)

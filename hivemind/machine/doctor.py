@@ -66,17 +66,17 @@ async def examine(config: DaemonConfig) -> list[Finding]:
         *engine_findings,
         *overlay,
         *_check_isolation(config, docker, running=running is not None),
-        *await trio.to_thread.run_sync(partial(inspection.examine, config, has_overlay=has_overlay)),
-        await trio.to_thread.run_sync(_check_proxy),
+        *await trio.to_thread.run_sync(partial(inspection.check_firewall, config, has_overlay=has_overlay)),
+        await trio.to_thread.run_sync(_check_haproxy),
         findings.evaluate_keepalived(is_installed=find_command("keepalived") is not None),
         findings.evaluate_lego(find_command("lego")),
         *([findings.evaluate_git(find_command("git"))] if docker else ()),
         findings.evaluate_clock(await trio.to_thread.run_sync(is_synchronised), await _measure_clock_offsets(config)),
-        *_check_address(config),
+        *_check_advertised_address(config),
         *await trio.to_thread.run_sync(_check_disk, config.data_dir),
-        await trio.to_thread.run_sync(_examine_pool, config, docker),
+        await trio.to_thread.run_sync(_check_storage_pool, config, docker),
         findings.evaluate_memory(psutil.virtual_memory().total),
-        *await protection.examine(config, docker, running),
+        *await protection.check_daemon_protection(config, docker, running),
         *await _check_join_addresses(config),
     ]
 
@@ -123,7 +123,7 @@ def _describe_port_owner(bind: str, port: int, protocol: str) -> str:
         if bind in everywhere or connection.laddr.ip in (bind, *everywhere):
             try:
                 process = psutil.Process(connection.pid)
-                return f", by {findings.name_program(process.name(), process.cmdline())} (pid {connection.pid})"
+                return f", by {findings.describe_process(process.name(), process.cmdline())} (pid {connection.pid})"
             except (psutil.NoSuchProcess, psutil.AccessDenied):
                 return ""
     return ""
@@ -143,12 +143,12 @@ async def _check_engine(config: DaemonConfig) -> tuple[list[Finding], str]:
     except EngineError as error:
         level = Level.PROBLEM if config.runtime == "docker" or config.docker_host else Level.NOTE
         rest = "" if level is Level.PROBLEM else ". Without Docker, a new node runs commands without containers"
-        return [Finding("engine", level, f"{error}{rest}", findings.engine_advice(str(error)))], ""
+        return [Finding("engine", level, f"{error}{rest}", findings.suggest_engine_fix(str(error)))], ""
     else:
         found = [findings.evaluate_engine(info.name, info.version), *findings.evaluate_snap(info.data_root)]
         found += findings.open_files(info.name, info.version, has_own_default=_has_default_file_limit())
         memory = [] if info.limits_memory else [findings.NO_MEMORY_LIMITS]
-        return [*found, *memory, *_examine_engine_disks(info)], engine.networks.host
+        return [*found, *memory, *_check_engine_disks(info)], engine.networks.host
     finally:
         await engine.aclose()
 
@@ -196,7 +196,7 @@ def _check_isolation(config: DaemonConfig, docker_host: str, *, running: bool) -
     return [findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
 
 
-def _check_proxy() -> Finding:
+def _check_haproxy() -> Finding:
     """Check that HAProxy, which serves the domains of apps, is installed."""
     try:
         version = subprocess.run([find_program(), "-v"], capture_output=True, text=True, check=True).stdout
@@ -237,10 +237,10 @@ def _measure_clock_offset_s(host: str, config: DaemonConfig) -> float | None:
         connection.close()
 
 
-def _check_address(config: DaemonConfig) -> list[Finding]:
+def _check_advertised_address(config: DaemonConfig) -> list[Finding]:
     """Check that an interface has the advertised address, and check its MTU."""
     link, inner = find_interface(config.advertise), own_address(config.bind)
-    found = [] if link else [findings.missing_address(config.advertise, inner)]
+    found = [] if link else [findings.make_missing_address_finding(config.advertise, inner)]
     if link := link or find_interface(inner):
         found.append(findings.evaluate_mtu(link, psutil.net_if_stats()[link].mtu))
     return found
@@ -255,14 +255,16 @@ def _check_disk(data_dir: Path) -> list[Finding]:
     ]
 
 
-def _examine_pool(config: DaemonConfig, docker_host: str) -> Finding:
+def _check_storage_pool(config: DaemonConfig, docker_host: str) -> Finding:
     directory = choose_directory(config.data_dir, config.pool_dir)
     # Only root can inspect the storage pool of root's daemon.
     has_data = os.geteuid() == 0 and may_have_data(directory)
-    return findings.evaluate_pool(str(directory), support.detect_support(directory, docker_host), has_data=has_data)
+    return findings.evaluate_storage_pool(
+        str(directory), support.detect_support(directory, docker_host), has_data=has_data
+    )
 
 
-def _examine_engine_disks(info: EngineInfo) -> list[Finding]:
+def _check_engine_disks(info: EngineInfo) -> list[Finding]:
     """Check the disks that hold the engine's data and images, if they are local and accessible to this user."""
     advice = {info.data_root: "move the engine's data to a larger disk"}
     images = find_image_root(info)

@@ -10,9 +10,9 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from runtime.engine.reserve import Limits
+from runtime.engine.reserve import CombinedLimits
 from runtime.node.disks import Disk
-from runtime.volumes.pool.support import Support
+from runtime.volumes.pool.support import PoolSupport
 
 MIN_MEMORY_BYTES = 512 << 20
 MIN_MTU = 1280
@@ -78,20 +78,20 @@ def evaluate_ports(taken: Mapping[Port, str], wanted: Mapping[Port, str]) -> lis
         wanted: maps each required port to the name of its setting.
     """
     if not taken:
-        return [Finding("ports", Level.OK, f"{port_list(wanted)} are free")]
+        return [Finding("ports", Level.OK, f"{format_ports(wanted)} are free")]
     return [
-        Finding("ports", Level.PROBLEM, f"{port}/{protocol}: {why}", _port_advice(why, wanted[port, protocol]))
+        Finding("ports", Level.PROBLEM, f"{port}/{protocol}: {why}", _suggest_port_fix(why, wanted[port, protocol]))
         for (port, protocol), why in taken.items()
     ]
 
 
-def name_program(name: str, arguments: Sequence[str]) -> str:
+def describe_process(name: str, arguments: Sequence[str]) -> str:
     """Return a process's `name`, or "a Hivemind daemon" if it is one, since that may be named python."""
     is_daemon = any(a.rpartition("/")[2] == "hivemind" and b == "daemon" for a, b in pairwise(arguments))
     return _DAEMON if is_daemon else name
 
 
-def _port_advice(why: str, setting: str) -> str:
+def _suggest_port_fix(why: str, setting: str) -> str:
     if _DAEMON in why:
         return (
             "to check that daemon, give `hivemind doctor` its --data-dir or --config;"
@@ -102,7 +102,7 @@ def _port_advice(why: str, setting: str) -> str:
     return f"stop that program, or choose another {setting}"
 
 
-def engine_advice(problem: str) -> str:
+def suggest_engine_fix(problem: str) -> str:
     if "Permission denied" in problem:
         return "run as root"
     if "podman.sock" in problem:
@@ -218,7 +218,7 @@ def evaluate_keepalived(*, is_installed: bool) -> Finding:
     return Finding("addresses", Level.NOTE, text, "`apt install keepalived`")
 
 
-def evaluate_pool(place: str, support: Support, *, has_data: bool) -> Finding:
+def evaluate_storage_pool(place: str, support: PoolSupport, *, has_data: bool) -> Finding:
     """Report whether a storage pool can be used. `has_data` says whether one already exists in `place`.
 
     If none exists, a lack of support only means that some features are unavailable.
@@ -264,7 +264,7 @@ def evaluate_memory(total_bytes: int) -> Finding:
     return Finding("memory", Level.NOTE, f"{total_bytes >> 20} MiB", f"a node needs {MIN_MEMORY_BYTES >> 20} MiB")
 
 
-def oom_protection(score: int) -> Finding:
+def evaluate_oom_protection(score: int) -> Finding:
     """Report whether the daemon is protected from the OOM killer. `score` is its `oom_score_adj`."""
     if score < 0:
         return Finding("oom", Level.OK, f"the kernel kills the daemon last (oom_score_adj {score})")
@@ -272,7 +272,7 @@ def oom_protection(score: int) -> Finding:
     return Finding("oom", Level.NOTE, text, "run it as root with CAP_SYS_RESOURCE, or with `OOMScoreAdjust=-900`")
 
 
-def evaluate_reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
+def evaluate_reserved_resources(planned: CombinedLimits, present: CombinedLimits, *, outside: int) -> list[Finding]:
     """Report whether memory and process IDs are reserved for the daemon and the system.
 
     Args:
@@ -305,7 +305,7 @@ def evaluate_mtu(link: str, size: int) -> Finding:
     return Finding("mtu", Level.NOTE, text, f"raise it to {MIN_MTU}")
 
 
-def missing_address(advertised: str, inner: str) -> Finding:
+def make_missing_address_finding(advertised: str, inner: str) -> Finding:
     """Report that no interface has the advertised address.
 
     `inner` is the machine's address on its default route.
@@ -315,5 +315,5 @@ def missing_address(advertised: str, inner: str) -> Finding:
     return Finding("address", Level.NOTE, text, advice)
 
 
-def port_list(wanted: Mapping[Port, str] | Sequence[Port]) -> str:
+def format_ports(wanted: Mapping[Port, str] | Sequence[Port]) -> str:
     return ", ".join("VRRP" if each == VRRP else f"{each[0]}/{each[1]}" for each in wanted)

@@ -14,7 +14,7 @@ from runtime.peers.errors import IdentityBroken, IdentityMissing
 
 def runs_keepalived(data_dir: Path) -> bool:
     """Return whether the node has started keepalived, as it does for floating addresses on a LAN."""
-    folder = _find_folder(data_dir)
+    folder = _find_keepalived_folder(data_dir)
     return folder is not None and Keepalived(folder.path).is_running()
 
 
@@ -23,11 +23,11 @@ def release_addresses(data_dir: Path) -> None:
 
     Raises OSError.
     """
-    if (folder := _find_folder(data_dir)) is not None:
+    if (folder := _find_keepalived_folder(data_dir)) is not None:
         run_interruptible(remove_all, folder)
 
 
-def _find_folder(data_dir: Path) -> MemoryFolder | None:
+def _find_keepalived_folder(data_dir: Path) -> MemoryFolder | None:
     """Return keepalived's folder, or None if `data_dir` has no node that this user can read."""
     try:
         identity = Identity.load(data_dir)

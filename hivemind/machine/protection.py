@@ -10,19 +10,19 @@ from runtime.engine.cgroups import CONTROLLERS, Cgroups
 from runtime.engine.docker.placement import read_placement
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.process import task_groups
-from runtime.engine.reserve import Limits, ReserveSettings, plan_limits
+from runtime.engine.reserve import CombinedLimits, ReserveSettings, plan_limits
 
 
-async def examine(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
+async def check_daemon_protection(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
     """Check the daemon's OOM score and the resources reserved for it.
 
     `docker_host` is "" if Docker is unused or unreachable. `daemon_pid` is None if no daemon is running.
     """
-    score = [] if daemon_pid is None else [findings.oom_protection(oom_scores.read_score(daemon_pid))]
-    return [*score, *await _examine_reserve(config, docker_host, daemon_pid)]
+    score = [] if daemon_pid is None else [findings.evaluate_oom_protection(oom_scores.read_score(daemon_pid))]
+    return [*score, *await _check_reserved_resources(config, docker_host, daemon_pid)]
 
 
-async def _examine_reserve(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
+async def _check_reserved_resources(config: DaemonConfig, docker_host: str, daemon_pid: int | None) -> list[Finding]:
     cgroups, running = Cgroups(), list[str]()
     if docker_host:
         docker = Docker(docker_host)
@@ -36,9 +36,9 @@ async def _examine_reserve(config: DaemonConfig, docker_host: str, daemon_pid: i
     elif config.runtime == "docker" or config.docker_host:
         return []
     else:
-        placement = task_groups.read_placement(cgroups, daemon_pid or "self")
+        placement = task_groups.detect_cgroup_placement(cgroups, daemon_pid or "self")
     planned = plan_limits(ReserveSettings(config.reserved_memory, config.reserved_pids), placement, cgroups)
     shown = {controller: cgroups.read_limit(controller, placement.group) for controller in CONTROLLERS}
-    present = Limits({controller: limit for controller, limit in shown.items() if limit is not None})
-    outside = sum(not (present.amounts and cgroups.has_child(placement.group, each)) for each in running)
-    return findings.evaluate_reserve(planned, present, outside=outside)
+    present = CombinedLimits({controller: limit for controller, limit in shown.items() if limit is not None})
+    outside = sum(not (present.amounts and cgroups.has_container_as_child(placement.group, each)) for each in running)
+    return findings.evaluate_reserved_resources(planned, present, outside=outside)

@@ -44,8 +44,8 @@ def render_unit(config: Path, engine_unit: str = _DOCKER_UNIT) -> str:
     """
     template = files(__package__).joinpath(NAME).read_text()
     values = {
-        "@PROGRAM@": " ".join(map(_quote, _program())),
-        "@CONFIG@": _quote(str(config)),
+        "@PROGRAM@": " ".join(map(_quote_for_systemd, _program())),
+        "@CONFIG@": _quote_for_systemd(str(config)),
         "@ENGINE@": f" {engine_unit}".rstrip(),
     }
     # Replace in a single pass, because a path may look like a placeholder.
@@ -60,7 +60,7 @@ def install(config: Path) -> DaemonConfig:
     Raises:
         ServiceError, ConfigError: either nothing was changed, or systemd could not start the service.
     """
-    _check_machine()
+    _require_root_and_systemd()
     if not config.exists():
         config.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         # Keep the file private, because it will contain secrets.
@@ -80,7 +80,7 @@ def install(config: Path) -> DaemonConfig:
 
 def stop_daemon(pid: int) -> None:
     """Stop the service, whose daemon must be the process `pid`. Raises ServiceError."""
-    if not _SYSTEMD_RUNTIME_DIR.is_dir() or _property("MainPID") != str(pid):
+    if not _SYSTEMD_RUNTIME_DIR.is_dir() or _read_service_property("MainPID") != str(pid):
         raise ServiceError(f"a daemon uses the data directory (pid {pid}): stop it first")
     _systemctl("stop", NAME)
 
@@ -93,10 +93,10 @@ def uninstall() -> None:
     Raises:
         ServiceError: there is no unit, or systemd could not stop it.
     """
-    _check_machine()
+    _require_root_and_systemd()
     if not (UNITS / NAME).exists():
         raise ServiceError(f"{UNITS / NAME} does not exist: the service is not installed by this command")
-    while _property("ActiveState") == "active" and _property("StatusText") == LEAVING:
+    while _read_service_property("ActiveState") == "active" and _read_service_property("StatusText") == LEAVING:
         time.sleep(_POLL_INTERVAL_S)
     _systemctl("disable", "--now", NAME)
     run_interruptible(end_standby, socket_path())
@@ -129,7 +129,7 @@ def _find_engine_unit(settings: DaemonConfig) -> str:
     if runs_without_containers(settings):
         return ""
     memory = stored_engine.load(settings.data_dir)
-    host = settings.docker_host or (memory.docker_host if memory else "") or local_host.find_local_host()
+    host = settings.docker_host or (memory.docker_host if memory else "") or local_host.find_local_socket_url()
     match host.replace("///var/run/", "///run/"):
         case "unix:///run/podman/podman.sock":
             return _PODMAN_UNIT
@@ -147,11 +147,11 @@ def _read_last_journal_line() -> str:
     return done.stdout.strip().removeprefix("hivemind: ")
 
 
-def _property(name: str) -> str:
+def _read_service_property(name: str) -> str:
     return _systemctl("show", "--property", name, "--value", NAME)
 
 
-def _check_machine() -> None:
+def _require_root_and_systemd() -> None:
     if os.geteuid() != 0:
         raise ServiceError("root is required, because the unit is in /etc/systemd/system")
     if not _SYSTEMD_RUNTIME_DIR.is_dir():
@@ -166,7 +166,7 @@ def _program() -> list[str]:
     return [sys.executable, "-m", "hivemind"]
 
 
-def _quote(text: str) -> str:
+def _quote_for_systemd(text: str) -> str:
     """Quote `text` as one word of a unit's command line (systemd.syntax(7), systemd.service(5))."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
     escaped = re.sub(r"[\x00-\x1f\x7f]", lambda found: f"\\x{ord(found[0]):02x}", escaped)

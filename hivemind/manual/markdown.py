@@ -54,7 +54,7 @@ def extract_text(inline: Token) -> str:
     return "".join(" " if part.type == "softbreak" else part.content for part in inline.children or ())
 
 
-def sections(tokens: Sequence[Token]) -> Iterator[Section]:
+def split_into_sections(tokens: Sequence[Token]) -> Iterator[Section]:
     level, title, name, words = 0, "", "", list[str]()
     for place, token in enumerate(tokens):
         if token.type == "heading_open":
@@ -69,7 +69,7 @@ def sections(tokens: Sequence[Token]) -> Iterator[Section]:
     yield Section(level, title, name, " ".join(words))
 
 
-def links(tokens: Iterable[Token]) -> Iterator[Token]:
+def list_link_tokens(tokens: Iterable[Token]) -> Iterator[Token]:
     """Iterate over the opening tokens of all links."""
     return (
         part for token in tokens if token.type == "inline" for part in token.children or () if part.type == "link_open"

@@ -9,19 +9,19 @@ from hivemind.manual.pages import pages
 
 def search_index(term: str) -> list[str]:
     """Return the topics whose title or description contains the term, with title matches first."""
-    pattern = _compile(term)
+    pattern = _compile_search_pattern(term)
     found = [page for page in pages() if pattern.search(f"{page.title}, {page.about}")]
     return [page.topic for page in sorted(found, key=lambda page: not pattern.search(page.title))]
 
 
 def search_text(term: str) -> list[str]:
     """Return the topics whose text has the term, with the most matches first."""
-    pattern = _compile(term)
+    pattern = _compile_search_pattern(term)
     counts = {page.topic: count for page in pages() if (count := len(pattern.findall(page.text)))}
     return sorted(counts, key=lambda topic: -counts[topic])
 
 
-def _compile(term: str) -> re.Pattern[str]:
+def _compile_search_pattern(term: str) -> re.Pattern[str]:
     """Match the term and its plural, whether its words are hyphenated, separate or joined."""
     letters = r"[\s-]*".join(map(re.escape, re.sub(r"[\s-]", "", term) or term))
     return re.compile(rf"\b{letters}s?\b", re.IGNORECASE)

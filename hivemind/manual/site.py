@@ -14,7 +14,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 from api.deps import StaticFile
-from hivemind.manual.markdown import create_parser, links, parse_markdown, sections
+from hivemind.manual.markdown import create_parser, list_link_tokens, parse_markdown, split_into_sections
 from hivemind.manual.pages import INDEX, Page, pages, read_page, redirects
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ def site() -> Mapping[str, StaticFile]:
         served[f"/docs/{page.topic}.md"] = _file("md", page.text)
         found += [
             (page.topic, page.title, each.title, each.anchor, each.text, "" if each.anchor else page.about)
-            for each in sections(tokens)
+            for each in split_into_sections(tokens)
         ]
     for old, new in redirects().items():
         if "#" not in old:
@@ -71,7 +71,7 @@ def _file(suffix: str, text: str) -> StaticFile:
 def _render_page(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> StaticFile:
     """Render a page as HTML. `below` is the relative URL prefix that leads from this page to the other pages."""
     tokens = parse_markdown(page.text) if tokens is None else tokens
-    for link in links(tokens):
+    for link in list_link_tokens(tokens):
         if (match := _PAGE_LINK.fullmatch(str(link.attrGet("href")))) is not None:
             topic = "" if match[1] == INDEX else match[1]
             link.attrSet("href", f"{below}{topic}{match[2] or ''}" or "./")
@@ -113,7 +113,7 @@ def _render_page(page: Page, *, below: str, tokens: Sequence[Token] | None = Non
 <div id="page">
 <main id="content" tabindex="-1">
 {content}</main>
-{_navigation(page, tokens, below)}
+{_render_navigation(page, tokens, below)}
 </div>
 </body>
 </html>
@@ -121,7 +121,7 @@ def _render_page(page: Page, *, below: str, tokens: Sequence[Token] | None = Non
     )
 
 
-def _navigation(page: Page, tokens: Sequence[Token], below: str) -> str:
+def _render_navigation(page: Page, tokens: Sequence[Token], below: str) -> str:
     """Render the navigation: all pages grouped by guide, plus the sections of the current page."""
     items = []
     for guide, members in groupby(pages(), lambda each: each.guide):
@@ -131,7 +131,7 @@ def _navigation(page: Page, tokens: Sequence[Token], below: str) -> str:
             current = ' aria-current="page"' if here else ""
             parts = "".join(
                 f'<li><a href="#{part.anchor}">{escape(part.title)}</a></li>'
-                for part in (sections(tokens) if here else ())
+                for part in (split_into_sections(tokens) if here else ())
                 if part.level == 2
             )
             parts = f"<ul>{parts}</ul>" if parts else ""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from hivemind.manual.markdown import links, parse_markdown
+from hivemind.manual.markdown import list_link_tokens, parse_markdown
 from hivemind.manual.pages import Page, pages
 
 if TYPE_CHECKING:
@@ -24,18 +24,18 @@ _MAX_UNBROKEN_CODE_CHARS = 40
 _FIXED_SPACE = "\xa0"
 
 
-def page_text(page: Page, width: int, columns: Columns, heading: Callable[[str], str]) -> str:
+def render_page_text(page: Page, width: int, columns: Columns, heading: Callable[[str], str]) -> str:
     """Render a page as text of at most `width` columns. `heading` is a function that emphasises a heading."""
     tokens = parse_markdown(page.text)
-    lines = [line for block in _blocks(tokens, width, columns, heading) for line in (*block, "")]
-    topics = {str(link.attrGet("href")).partition("#")[0].removesuffix(".md") for link in links(tokens)}
+    lines = [line for block in _render_blocks(tokens, width, columns, heading) for line in (*block, "")]
+    topics = {str(link.attrGet("href")).partition("#")[0].removesuffix(".md") for link in list_link_tokens(tokens)}
     others = sorted(topics & {each.topic for each in pages()} - {page.topic})
     if others:
-        lines += [*_wrapped(f"See also: {', '.join(f'`hivemind help {topic}`' for topic in others)}", width), ""]
+        lines += [*_wrap_text(f"See also: {', '.join(f'`hivemind help {topic}`' for topic in others)}", width), ""]
     return "\n".join(lines)
 
 
-def topics_text() -> str:
+def render_topic_list() -> str:
     """Return the list of all pages, grouped by guide."""
     lines = []
     widest = max(len(page.topic) for page in pages())
@@ -44,7 +44,7 @@ def topics_text() -> str:
     return "\n".join(lines)
 
 
-def _blocks(
+def _render_blocks(
     tokens: Sequence[Token], width: int, columns: Columns, heading: Callable[[str], str]
 ) -> Iterator[Sequence[str]]:
     rows: list[list[str]] = []
@@ -53,7 +53,7 @@ def _blocks(
     for place, token in enumerate(tokens):
         match token.type:
             case "heading_open":
-                yield [heading(_text(tokens[place + 1]))]
+                yield [heading(_render_inline_text(tokens[place + 1]))]
             case "fence" | "code_block":
                 code = [f"{_INDENT}{line}".rstrip() for line in token.content.splitlines()]
                 if in_item:
@@ -63,7 +63,7 @@ def _blocks(
             case "tr_open":
                 rows.append([])
             case "th_open" | "td_open":
-                rows[-1].append(_strip_code_only_cell(_text(tokens[place + 1])))
+                rows[-1].append(_strip_code_only_cell(_render_inline_text(tokens[place + 1])))
             case "table_close":
                 yield columns(rows, width)
                 rows = []
@@ -77,12 +77,14 @@ def _blocks(
             case "paragraph_open" if in_item:
                 first = tokens[place - 1]
                 mark = f"{first.info}. " if first.info else "- "
-                items += _wrapped(_text(tokens[place + 1]), width, mark if first.type == "list_item_open" else "   ")
+                items += _wrap_text(
+                    _render_inline_text(tokens[place + 1]), width, mark if first.type == "list_item_open" else "   "
+                )
             case "paragraph_open":
-                yield _wrapped(_text(tokens[place + 1]), width)
+                yield _wrap_text(_render_inline_text(tokens[place + 1]), width)
 
 
-def _wrapped(text: str, width: int, start: str = "") -> list[str]:
+def _wrap_text(text: str, width: int, start: str = "") -> list[str]:
     """Wrap text to `width`, without breaking short code spans. `start` is a list item's bullet or number."""
     kept = re.sub(rf"`[^`]{{,{_MAX_UNBROKEN_CODE_CHARS}}}`", lambda code: code[0].replace(" ", _FIXED_SPACE), text)
     lines = textwrap.wrap(
@@ -96,7 +98,7 @@ def _wrapped(text: str, width: int, start: str = "") -> list[str]:
     return [line.replace(_FIXED_SPACE, " ") for line in lines]
 
 
-def _text(inline: Token) -> str:
+def _render_inline_text(inline: Token) -> str:
     """Return an inline token's text, keeping the backticks around code."""
     parts = (
         f"`{part.content}`" if part.type == "code_inline" else " " if part.type == "softbreak" else part.content

@@ -16,7 +16,7 @@ from hivemind.cluster import forwarding, gossip_meta
 from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.forwarding import ProposalForwarder
 from hivemind.cluster.gossip_exchange import GossipExchange
-from hivemind.cluster.gossip_meta import GossipMeta, Intent
+from hivemind.cluster.gossip_meta import DaemonIntent, GossipMeta
 from hivemind.cluster.known_peers import KnownPeer
 from hivemind.cluster.leader_calls import RELAY_SERVICE, LeaderCalls
 from hivemind.config import DaemonConfig
@@ -25,7 +25,7 @@ from hivemind.lifecycle.bind_errors import explain_bind_errors
 from hivemind.node.core import NodeCore
 from hivemind.node.monitors.crashes import Crashes
 from hivemind.node.restart import Restart
-from hivemind.observability.loop_lag import LoopLag
+from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import Claim
@@ -46,7 +46,7 @@ def make_core(
     known_peers: Iterable[KnownPeer],
     engine: Engine,
     passwords: Argon2Hasher,
-    loop_lag: LoopLag,
+    loop_lag: LoopLagMonitor,
     crashes: Crashes,
     restart: Restart,
 ) -> NodeCore:
@@ -123,7 +123,7 @@ async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
             PRESETS[config.preset](),
             name=core.node_id,
             address=(config.advertise, config.peer_port),
-            meta=encode_gossip_meta(core, Intent.NONE),
+            meta=encode_gossip_meta(core, DaemonIntent.NONE),
             keyring=Keyring.deserialise(core.identity.keyring),
             packets=packets,
             exchange=GossipExchange(core.channel),
@@ -133,7 +133,7 @@ async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
         )
 
 
-def encode_gossip_meta(core: NodeCore, intent: Intent) -> bytes:
+def encode_gossip_meta(core: NodeCore, intent: DaemonIntent) -> bytes:
     """Return the encoded metadata that this daemon publishes about itself through gossip."""
     return gossip_meta.pack(
         GossipMeta(boot_id=core.boot_id, intent=intent, api_port=core.config.api_port, version=core.facts.version)

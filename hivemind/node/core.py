@@ -18,7 +18,7 @@ from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_store import IdentityStore
 from hivemind.node.monitors.crashes import Crashes
 from hivemind.node.restart import Restart
-from hivemind.observability.loop_lag import LoopLag
+from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.engine.base import Engine, EngineInfo
@@ -55,7 +55,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
     proposer: ClusterProposer
     leader_proposer: ClusterProposer
     passwords: Argon2Hasher
-    loop_lag: LoopLag
+    loop_lag: LoopLagMonitor
     crashes: Crashes
     restart: Restart
     rng: random.Random

@@ -14,10 +14,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.clock import CLOCK
-from consensus.raft.errors import describe_rejoin
-from consensus.replica.row_encoding import prepare_encoding
+from consensus.raft.errors import format_rejoin_instructions
+from consensus.replica.row_encoding import precompute_encoding_plans
 from hivemind.cluster import last_time
-from hivemind.cluster.gossip_meta import Intent
+from hivemind.cluster.gossip_meta import DaemonIntent
 from hivemind.lifecycle import clones, leaving, post_join
 from hivemind.lifecycle.bind_errors import explain_bind_errors
 from hivemind.lifecycle.errors import StartupError
@@ -64,7 +64,7 @@ class Daemon:
         async with open_gossip(self.core) as membership:
             parts = Components(self.core, membership)
             # Failure reporting for work that runs outside any component, such as responses to other nodes.
-            current_component.set(parts.cluster.failures.open_component("daemon"))
+            current_component.set(parts.cluster.failures.make_component_sink("daemon"))
             current_problems.set(parts.cluster.problems)
             # Like everything else that blocks the event loop for long, do this before the node starts to gossip.
             heap.freeze_objects()
@@ -89,9 +89,9 @@ class Daemon:
         core, config = self.core, self.core.config
         supervisor = Supervisor(nursery, parts.cluster.failures, safe_mode=config.safe_mode)
         await supervisor.start([Component("known-peers", parts.cluster.known_peers.run, optional=False)])
-        await self._start_essentials(parts, nursery)
+        await self._start_raft_and_gossip(parts, nursery)
         await supervisor.start(
-            [*self._list_lifecycle_components(parts), *map(self._guard_outbound, parts.list_components())]
+            [*self._list_lifecycle_components(parts), *map(self._skip_outbound_in_dry_run, parts.list_components())]
         )
         await supervisor.start(await parts.api.prepare())
         # After a restart, the local state is stale. Wait for it to catch up, but continue with it if there is no
@@ -101,16 +101,16 @@ class Daemon:
             # The secrets' key may have changed too. Without the current key, every submitted secret value would seem
             # new.
             await parts.keys.member_key_rotation.sync_member_key()
-        await supervisor.start([self._make_critical("api", partial(self._serve_api, parts))])
+        await supervisor.start([self._make_critical_component("api", partial(self._serve_api, parts))])
         await self._serving.wait()
-        prepare_encoding()
+        precompute_encoding_plans()
         heap.tune_garbage_collector()
         await supervisor.start([Component("heap", heap.keep_trimming, optional=False)])
         core.loop_lag.begin()
         await supervisor.start([Component("leaving", partial(self._leave_when_asked, parts), optional=False)])
-        service_manager.started(f"node {core.node_id} runs, its API is at port {config.api_port}")
+        service_manager.notify_started(f"node {core.node_id} runs, its API is at port {config.api_port}")
 
-    async def _start_essentials(self, parts: Components, nursery: trio.Nursery) -> None:
+    async def _start_raft_and_gossip(self, parts: Components, nursery: trio.Nursery) -> None:
         """Start the peer channel, gossip and Raft. Their errors terminate the daemon, since membership needs them."""
         config = self.core.config
         with explain_bind_errors("peer channel, --peer-port", config.bind, config.peer_port):
@@ -133,14 +133,14 @@ class Daemon:
         )
         meet = partial(parts.cluster.presence.join_gossip, parts.membership, self.core.addresses)
         return [
-            self._make_critical("removal", partial(self._watch_removal, parts)),
-            self._make_critical("clone-check", self._watch_duplicate),
+            self._make_critical_component("removal", partial(self._exit_on_node_removal, parts)),
+            self._make_critical_component("clone-check", self._exit_on_duplicate_identity),
             Component("child-reaper", self.core.restart.reap_children, optional=False),
             Component("gossip-join", meet, optional=False),
-            self._make_critical("presence", announce),
+            self._make_critical_component("presence", announce),
         ]
 
-    def _guard_outbound(self, part: Component) -> Component:
+    def _skip_outbound_in_dry_run(self, part: Component) -> Component:
         """Wrap a component that contacts external systems, so that it does not run in a recovery dry run.
 
         The wrapper first waits for the cluster state, because only that tells a new node whether it is in a dry run.
@@ -154,7 +154,7 @@ class Daemon:
 
         return replace(part, run=run_unless_rehearsal) if part.outbound else part
 
-    def _make_critical(self, name: str, run: Callable[[], Awaitable[None]]) -> Component:
+    def _make_critical_component(self, name: str, run: Callable[[], Awaitable[None]]) -> Component:
         """Return a component whose `StartupError` terminates the daemon, as when the cluster rejects this node."""
 
         async def run_or_end() -> None:
@@ -191,7 +191,7 @@ class Daemon:
                 case StartFromBackup() | None:
                     data_dir = self.core.config.data_dir
                     raise StartupError(
-                        f"{data_dir} has an identity but no Raft log. {describe_rejoin(data_dir / 'raft')}"
+                        f"{data_dir} has an identity but no Raft log. {format_rejoin_instructions(data_dir / 'raft')}"
                     )
         await nursery.start(raft.run)
 
@@ -202,11 +202,11 @@ class Daemon:
             await fsm.watch.wait_until(lambda: fsm.failed_entry)
         raise StartupError(explain_failed_entry(fsm.failed_entry, self.core.config.data_dir))
 
-    async def _watch_duplicate(self) -> None:
+    async def _exit_on_duplicate_identity(self) -> None:
         """Terminate the daemon if a peer finds that this node's identity is also running on another machine."""
-        await clones.exit_as_duplicate(self.core.config.data_dir, await self.core.channel.wait_duplicated())
+        await clones.exit_as_duplicate(self.core.config.data_dir, await self.core.channel.wait_rejected_as_duplicate())
 
-    async def _watch_removal(self, parts: Components) -> None:
+    async def _exit_on_node_removal(self, parts: Components) -> None:
         """Terminate the daemon if this node is removed from the cluster.
 
         The node's containers are removed first, because they would otherwise run alongside their replacements.
@@ -233,7 +233,7 @@ class Daemon:
         if left:
             await self._clean_up(parts)
         else:
-            parts.membership.set_meta(encode_gossip_meta(self.core, Intent.RESTARTING))
+            parts.membership.set_meta(encode_gossip_meta(self.core, DaemonIntent.RESTARTING))
             await parts.cluster.presence.announce_restart()
             await parts.containers.fences.extend(self.core.config.restart_grace_s)
         await parts.api.wait_ended()
@@ -244,7 +244,7 @@ class Daemon:
         await parts.addresses.holder.remove()
         with trio.move_on_after(CLEAN_UP_TIMEOUT_S):
             own = labels.own_labels(self.core.identity.cluster_id, self.core.node_id)
-            await leaving.until_no_containers(self.core.engine, own)
+            await leaving.wait_until_no_containers(self.core.engine, own)
             await parts.proxy.remove()
             await parts.containers.data_delivery.clear()
             await parts.containers.agent.scratch.remove_all()

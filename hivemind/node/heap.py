@@ -67,11 +67,11 @@ def tune_garbage_collector() -> None:
     # Python delays a full collection until the survivors of the last one have grown by a quarter. Now there are none.
     gc.collect()
     gc.set_threshold(_YOUNG_OBJECTS, 0, 0)
-    if not any(isinstance(callback, _SurvivorExclusion) for callback in gc.callbacks):
-        gc.callbacks.append(_SurvivorExclusion())
+    if not any(isinstance(callback, _GcSurvivorFreezer) for callback in gc.callbacks):
+        gc.callbacks.append(_GcSurvivorFreezer())
 
 
-class _SurvivorExclusion:
+class _GcSurvivorFreezer:
     """A `gc` callback that times full collections, and freezes the survivors of slow ones.
 
     It must not count the survivors with `gc.get_objects`. That list refers to tuples that another thread is still
@@ -89,11 +89,11 @@ class _SurvivorExclusion:
             return
         took_s = time.thread_time() - self._began_s
         # The first condition keeps a long-lived error from making collections grow without limit.
-        if took_s > 2 * MAX_COLLECTION_S or (took_s > MAX_COLLECTION_S and not _is_error_in_use()):
+        if took_s > 2 * MAX_COLLECTION_S or (took_s > MAX_COLLECTION_S and not _is_thread_error_alive()):
             gc.freeze()
 
 
-def _is_error_in_use() -> bool:
+def _is_thread_error_alive() -> bool:
     """Return whether a worker thread's exception is among the survivors of a collection.
 
     In trio, such an exception forms a cycle with its callers' frames, which may hold an entire old state. Occasionally

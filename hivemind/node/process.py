@@ -23,7 +23,7 @@ from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
 from consensus.raft import StorageError
 from hivemind.cluster import known_peers
-from hivemind.config import DaemonConfig, has_identity, redact_settings, unknown_variables
+from hivemind.config import DaemonConfig, has_identity, list_unknown_env_variables, redact_settings
 from hivemind.exception_groups import first_error
 from hivemind.lifecycle import post_join
 from hivemind.lifecycle.errors import StartupError
@@ -33,21 +33,21 @@ from hivemind.node import heap, signals, sole_member
 from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
 from hivemind.node.host import facts, stored_engine
-from hivemind.node.host.data_dir import place_pool, refuse_foreign_files
+from hivemind.node.host.data_dir import place_storage_pool, refuse_foreign_files
 from hivemind.node.host.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.host.lockfile import AlreadyRunning, locked
 from hivemind.node.host.predecessors import end_predecessors
 from hivemind.node.monitors import crashes
 from hivemind.node.restart import Restart
 from hivemind.observability import logs
-from hivemind.observability.loop_lag import LoopLag
+from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.own_address import LOOPBACK, await_network
 from hivemind.peer import messages
 from hivemind.peer.identity import Identity
 from membership import MembershipError
 from runtime import oom_scores
 from runtime.engine.errors import EngineError
-from runtime.network.dns.standby_keeper import end_standby, name_owner, socket_path
+from runtime.network.dns.standby_keeper import end_standby, format_owner_id, socket_path
 from runtime.network.overlay.choice import OverlayChoice, choose
 from runtime.network.overlay.claim import OverlayLock
 
@@ -75,7 +75,7 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
     _raise_file_limit()
     _protect_from_oom_killer()
     heap.tune_malloc()
-    lag, stop, restart = LoopLag(), trio.Event(), Restart(config, read_again)
+    lag, stop, restart = LoopLagMonitor(), trio.Event(), Restart(config, read_again)
     with convert_startup_errors():
         trio.run(_main, config, lag, reload, stop, restart, instruments=[lag], strict_exception_groups=True)
         # A node that has just left its cluster has no identity, and would create a new cluster.
@@ -123,26 +123,26 @@ def _protect_from_oom_killer() -> None:
 
 
 async def _main(
-    config: DaemonConfig, lag: LoopLag, reload: Callable[[], None], stop: trio.Event, restart: Restart
+    config: DaemonConfig, lag: LoopLagMonitor, reload: Callable[[], None], stop: trio.Event, restart: Restart
 ) -> None:
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_foreign_files(config.data_dir)
     with locked(config.data_dir):
-        place_pool(config.data_dir, config.pool_dir)
+        place_storage_pool(config.data_dir, config.pool_dir)
         async with trio.open_nursery() as nursery:
             await nursery.start(signals.watch, stop, nursery.cancel_scope, reload)
             await run_node(config, lag, stop, restart)
             nursery.cancel_scope.cancel()
 
 
-async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart: Restart) -> None:
+async def run_node(config: DaemonConfig, lag: LoopLagMonitor, stop: trio.Event, restart: Restart) -> None:
     """Run a node in the current event loop until `stop` is set or a restart is requested.
 
     The caller must hold the lock on the data directory.
     """
-    for name in unknown_variables(os.environ):
+    for name in list_unknown_env_variables(os.environ):
         log.warning("unknown_setting", variable=name, expected="the variables that hivemind daemon --help names")
-    log.info("daemon_starting", version=VERSION, **_loggable(redact_settings(config)))
+    log.info("daemon_starting", version=VERSION, **_format_settings_for_log(redact_settings(config)))
     engine = await find_engine(config)
     claim = OverlayLock()
     try:
@@ -152,14 +152,14 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart
         passwords = Argon2Hasher()
         await trio.to_thread.run_sync(sole_member.renew_if_expired, config.data_dir, clock.now_s())
         own = messages.Claim(secrets.token_hex(6), config.advertise, config.peer_port)
-        identity = await _identity_unless_stopped(config, node_facts, own.boot_id, passwords, stop)
+        identity = await _obtain_identity_or_stop(config, node_facts, own.boot_id, passwords, stop)
         if identity is None:
             return
         if engine.away is None:
             await trio.to_thread.run_sync(stored_engine.save, config.data_dir, engine.memory(node_facts))
         if overlay.mode is OverlayMode.OFF:
             # If an earlier daemon used the overlay, its standby DNS server would otherwise serve stale records forever.
-            await end_standby(socket_path(), owner=name_owner(identity.cluster_id, identity.node_id))
+            await end_standby(socket_path(), owner=format_owner_id(identity.cluster_id, identity.node_id))
         steps = post_join.load(config.data_dir)
         if steps is not None:
             previous = steps.previous if isinstance(steps, StartFromBackup) else ""
@@ -187,7 +187,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart
     log.info("daemon_stopped", node=identity.node_id)
 
 
-async def _identity_unless_stopped(
+async def _obtain_identity_or_stop(
     config: DaemonConfig, node_facts: NodeFacts, boot_id: str, passwords: Argon2Hasher, stop: trio.Event
 ) -> Identity | None:
     """Obtain this node's identity, which can be slow if the node must join. Return None if `stop` is set first."""
@@ -231,6 +231,6 @@ def _announce(text: str) -> None:
     sys.stdout.flush()
 
 
-def _loggable(settings: dict[str, Any]) -> dict[str, Any]:
+def _format_settings_for_log(settings: dict[str, Any]) -> dict[str, Any]:
     """Return the non-empty settings as strings. Zero does not count as empty."""
     return {key: str(value) for key, value in settings.items() if value or value == 0}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
 from hivemind.credentials.secret_values import SecretValues
@@ -27,7 +27,7 @@ class SecretReader:
 
     def value(self, namespace: str, name: str) -> bytes:
         state = self._fsm.state
-        key = find_or_make_key(map_namespaces(state, "secrets"), namespace, name)
+        key = find_or_make_key(make_namespace_lookup(state, "secrets"), namespace, name)
         if key not in state.secrets:
             raise LookupError(f"there is no secret {name!r} in namespace {namespace!r}")
         try:

@@ -8,7 +8,7 @@ from itertools import accumulate
 from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.metrics_core import Metric
 
-from hivemind.observability.metrics import Source, counter, gauge
+from hivemind.observability.metrics import Source, make_counter, make_gauge
 from membership import Health
 
 _TOTALS = {
@@ -39,9 +39,9 @@ def collect_gossip_metrics(health: Callable[[], Health]) -> Source:
             members.add_metric([state], getattr(figures, f"members_{state}"))
         yield members
         about = "Local health multiplier: 0 is healthy (Lifeguard)"
-        yield gauge("gossip_awareness_score", about, figures.awareness_score)
+        yield make_gauge("gossip_awareness_score", about, figures.awareness_score)
         for name, text in _TOTALS.items():
-            yield counter(f"gossip_{name}", text, getattr(figures, name))
+            yield make_counter(f"gossip_{name}", text, getattr(figures, name))
         queued = GaugeMetricFamily("hivemind_gossip_queued", "Messages that wait to be sent", labels=["queue"])
         for queue in _QUEUES:
             queued.add_metric([queue], getattr(figures, f"{queue}_queued"))

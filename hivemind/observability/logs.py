@@ -13,7 +13,7 @@ import structlog
 from structlog.processors import NAME_TO_LEVEL
 
 from runtime.container_access import LogLine
-from runtime.engine.log_notices import missing_lines
+from runtime.engine.log_notices import make_missing_lines_notice
 
 MAX_BUFFERED_LINES = 10_000
 """The maximum number of lines buffered for export. Older lines are dropped, and a notice reports how many."""
@@ -66,7 +66,7 @@ class DaemonLogBuffer:
         """Remove and return the buffered events, each with its level."""
         lines = [self._lines.popleft() for _ in range(len(self._lines))]
         missing, self._missing = self._missing, 0
-        return [("warning", missing_lines(missing, lines[0][1].timestamp_s)), *lines] if missing else lines
+        return [("warning", make_missing_lines_notice(missing, lines[0][1].timestamp_s)), *lines] if missing else lines
 
 
 own_lines = DaemonLogBuffer()
@@ -98,7 +98,7 @@ class StderrLogger:
     debug = info = warning = error = critical = _write
 
 
-def rename_stack(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+def rename_stack_field(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
     """Rename the field `stack` to `stack_name`, because the console renderer would print it as a stack trace."""
     if "stack" in event:
         event["stack_name"] = event.pop("stack")
@@ -125,7 +125,7 @@ def configure(*, level: str, fmt: str) -> LevelFilter:
         structlog.processors.TimeStamper(fmt="iso", utc=True),
         own_lines,
     ]
-    processors.append(structlog.processors.format_exc_info if fmt == "json" else rename_stack)
+    processors.append(structlog.processors.format_exc_info if fmt == "json" else rename_stack_field)
     structlog.configure(
         processors=[*processors, renderer],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),

@@ -29,7 +29,7 @@ class LagReport(Struct, frozen=True):
     steps_over: tuple[int, ...]
 
 
-class LoopLag(trio.abc.Instrument):
+class LoopLagMonitor(trio.abc.Instrument):
     """A trio instrument that times every task step.
 
     It reads the clock once per step, and once before the loop waits for I/O. Reading the thread's CPU clock is a system

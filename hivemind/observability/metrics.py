@@ -15,7 +15,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.observability_settings import COLLECTORS, Collector
 from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
 from consensus.replica.state_machine import StateMachine
-from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
+from hivemind.observability.loop_lag import BUCKETS_S, LoopLagMonitor
 from runtime.images.cleaner import ImageCounts
 from runtime.node.resource_sample import NodeVitals
 from runtime.supervision.error_boundary import catch_and_report
@@ -23,19 +23,19 @@ from runtime.supervision.error_boundary import catch_and_report
 Source = Callable[[], Iterable[Metric]]
 
 
-def gauge(name: str, about: str, value: float) -> Metric:
+def make_gauge(name: str, about: str, value: float) -> Metric:
     metric = GaugeMetricFamily(f"hivemind_{name}", about)
     metric.add_metric([], value)
     return metric
 
 
-def counter(name: str, about: str, value: float) -> Metric:
+def make_counter(name: str, about: str, value: float) -> Metric:
     metric = CounterMetricFamily(f"hivemind_{name}", about)
     metric.add_metric([], value)
     return metric
 
 
-def histogram(name: str, about: str, latencies: Latencies) -> Metric:
+def make_histogram(name: str, about: str, latencies: Latencies) -> Metric:
     metric = HistogramMetricFamily(f"hivemind_{name}", about)
     names = [*map(str, LATENCY_BUCKETS_S), "+Inf"]
     metric.add_metric([], list(zip(names, accumulate(latencies.counts), strict=True)), latencies.sum_s)
@@ -57,10 +57,10 @@ class Metrics:
 
     def render(self, collectors: Container[str] = COLLECTORS) -> bytes:
         """Return the metrics of the groups in `collectors`, in the Prometheus text format."""
-        return generate_latest(_Families([source for group, source in self._sources if group in collectors]))
+        return generate_latest(_SourcesCollector([source for group, source in self._sources if group in collectors]))
 
 
-class _Families:
+class _SourcesCollector:
     """Adapts `sources` to the collector interface that `generate_latest` expects."""
 
     def __init__(self, sources: Iterable[Source]) -> None:
@@ -79,11 +79,13 @@ def collect_node_metrics(fsm: StateMachine) -> Source:
 
     def collect() -> Iterator[Metric]:
         nodes = [node for node in fsm.state.nodes.values() if node.status is not NodeStatus.LEFT]
-        yield gauge("node_count", "Number of nodes in the cluster", len(nodes))
+        yield make_gauge("node_count", "Number of nodes in the cluster", len(nodes))
         yield counts("node_status_count", "Number of nodes by status", "status", (node.status.value for node in nodes))
-        yield gauge("applied_index", "Log index of the last entry applied here", fsm.index)
+        yield make_gauge("applied_index", "Log index of the last entry applied here", fsm.index)
         checkpoint = max(fsm.checkpoints, default=0)
-        yield gauge("state_checkpoint_index", "Log index of the newest fingerprint kept for comparison", checkpoint)
+        yield make_gauge(
+            "state_checkpoint_index", "Log index of the newest fingerprint kept for comparison", checkpoint
+        )
 
     return collect
 
@@ -91,10 +93,10 @@ def collect_node_metrics(fsm: StateMachine) -> Source:
 def collect_container_metrics(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
         state = fsm.state
-        yield gauge("container_count", "Number of containers managed by Hivemind", len(state.tasks))
+        yield make_gauge("container_count", "Number of containers managed by Hivemind", len(state.tasks))
         words = (task.status.state.word for task in state.tasks.values())
         yield counts("container_status_count", "Number of containers by status", "status", words)
-        yield gauge("app_count", "Number of applications", len(state.apps))
+        yield make_gauge("app_count", "Number of applications", len(state.apps))
 
     return collect
 
@@ -119,11 +121,11 @@ def collect_scheduler_metrics(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
         state = fsm.state
         without_node = [task for task in state.tasks.values() if task.node_id is None and task.wanted]
-        yield gauge("scheduler_waiting_count", "Containers that have no node yet", len(without_node))
+        yield make_gauge("scheduler_waiting_count", "Containers that have no node yet", len(without_node))
         lacking = sum(task.is_unschedulable for task in without_node)
-        yield gauge("scheduler_unplaceable_count", "Containers that fit on no node", lacking)
+        yield make_gauge("scheduler_unplaceable_count", "Containers that fit on no node", lacking)
         active = sum(deployment.status.active for deployment in state.deployments.values())
-        yield gauge("scheduler_rollout_count", "Deployments in progress", active)
+        yield make_gauge("scheduler_rollout_count", "Deployments in progress", active)
 
     return collect
 
@@ -135,15 +137,15 @@ def collect_machine_metrics(newest: Callable[[], NodeVitals | None]) -> Source:
         vitals = newest()
         if vitals is None:
             return
-        yield gauge("node_cpu_ratio", "Share of the machine's CPU time in use", vitals.cpu_percent / 100)
-        yield gauge("node_cpu_cores", "CPU cores of the machine", vitals.cpu_count)
-        yield gauge(
+        yield make_gauge("node_cpu_ratio", "Share of the machine's CPU time in use", vitals.cpu_percent / 100)
+        yield make_gauge("node_cpu_cores", "CPU cores of the machine", vitals.cpu_count)
+        yield make_gauge(
             "node_load", "Mean number of processes that ran or waited for a CPU, in the last minute", vitals.load
         )
-        yield gauge("node_memory_bytes", "Memory of the machine", vitals.memory_total_bytes)
-        yield gauge("node_memory_used_bytes", "Memory in use", vitals.memory_used_bytes)
-        yield gauge("node_disk_bytes", "Size of the disk of the data directory", vitals.disk_total_bytes)
-        yield gauge("node_disk_used_bytes", "Disk space in use", vitals.disk_used_bytes)
+        yield make_gauge("node_memory_bytes", "Memory of the machine", vitals.memory_total_bytes)
+        yield make_gauge("node_memory_used_bytes", "Memory in use", vitals.memory_used_bytes)
+        yield make_gauge("node_disk_bytes", "Size of the disk of the data directory", vitals.disk_total_bytes)
+        yield make_gauge("node_disk_used_bytes", "Disk space in use", vitals.disk_used_bytes)
 
     return collect
 
@@ -160,13 +162,13 @@ def collect_raft_metrics(raft: RaftNode) -> Source:
     """Return a metrics source for this node's Raft state."""
 
     def collect() -> Iterator[Metric]:
-        yield gauge("raft_term", "Raft term", raft.term)
-        yield gauge("raft_is_leader", "1 if this node is the leader", raft.is_leader)
-        yield gauge("raft_voters", "Number of voters", len(raft.voters))
-        yield gauge("raft_commit_index", "Log index up to which entries are committed", raft.commit_index)
+        yield make_gauge("raft_term", "Raft term", raft.term)
+        yield make_gauge("raft_is_leader", "1 if this node is the leader", raft.is_leader)
+        yield make_gauge("raft_voters", "Number of voters", len(raft.voters))
+        yield make_gauge("raft_commit_index", "Log index up to which entries are committed", raft.commit_index)
         contact_s = raft.last_leader_contact_s
-        yield gauge("raft_last_leader_contact_seconds", "Time since the leader was heard", contact_s)
-        yield gauge("raft_applied_index", "Log index up to which entries are applied here", raft.applied_index)
+        yield make_gauge("raft_last_leader_contact_seconds", "Time since the leader was heard", contact_s)
+        yield make_gauge("raft_applied_index", "Log index up to which entries are applied here", raft.applied_index)
         if (figures := raft.metrics()) is not None:
             yield from _list_raft_detail_metrics(figures)
 
@@ -174,18 +176,20 @@ def collect_raft_metrics(raft: RaftNode) -> Source:
 
 
 def _list_raft_detail_metrics(figures: RaftMetrics) -> Iterator[Metric]:
-    yield counter("raft_elections", "Elections that this node began", figures.elections)
-    yield counter("raft_proposals", "Entries proposed here while leading", figures.proposals)
-    yield counter("raft_proposals_failed", "Proposals that were refused or not answered", figures.proposals_failed)
-    yield histogram("raft_commit_seconds", "From proposing an entry to applied, at the leader", figures.commit_latency)
-    yield histogram("raft_sync_seconds", "Write and fdatasync of the journal", figures.sync_latency)
-    yield gauge("raft_journal_bytes", "Size of the entries in the journal", figures.journal_bytes)
-    yield gauge("raft_journal_entries", "Number of entries in the journal", figures.journal_entries)
-    yield gauge("raft_journal_segments", "Files that the journal has on disk", figures.journal_segments)
-    yield gauge("raft_snapshot_index", "Log index of the newest snapshot", figures.snapshot_index)
-    yield gauge("raft_snapshot_bytes", "Size of the snapshot written last in this run", figures.snapshot_bytes)
-    yield gauge("raft_snapshot_write_seconds", "How long it took to write it", figures.snapshot_write_s)
-    yield gauge("raft_storage_full", "1 if the disk has no room for the log", figures.storage_full)
+    yield make_counter("raft_elections", "Elections that this node began", figures.elections)
+    yield make_counter("raft_proposals", "Entries proposed here while leading", figures.proposals)
+    yield make_counter("raft_proposals_failed", "Proposals that were refused or not answered", figures.proposals_failed)
+    yield make_histogram(
+        "raft_commit_seconds", "From proposing an entry to applied, at the leader", figures.commit_latency
+    )
+    yield make_histogram("raft_sync_seconds", "Write and fdatasync of the journal", figures.sync_latency)
+    yield make_gauge("raft_journal_bytes", "Size of the entries in the journal", figures.journal_bytes)
+    yield make_gauge("raft_journal_entries", "Number of entries in the journal", figures.journal_entries)
+    yield make_gauge("raft_journal_segments", "Files that the journal has on disk", figures.journal_segments)
+    yield make_gauge("raft_snapshot_index", "Log index of the newest snapshot", figures.snapshot_index)
+    yield make_gauge("raft_snapshot_bytes", "Size of the snapshot written last in this run", figures.snapshot_bytes)
+    yield make_gauge("raft_snapshot_write_seconds", "How long it took to write it", figures.snapshot_write_s)
+    yield make_gauge("raft_storage_full", "1 if the disk has no room for the log", figures.storage_full)
     lag = GaugeMetricFamily(
         "hivemind_raft_follower_lag_entries", "Entries that a follower lacks, as the leader sees it", labels=["node"]
     )
@@ -198,20 +202,22 @@ def collect_image_metrics(counts: ImageCounts) -> Source:
     """Return a metrics source for the unused images that this node has removed."""
 
     def collect() -> Iterator[Metric]:
-        yield counter("images_removed", "Unused images removed from this node", counts.removed)
-        yield counter("images_freed_bytes", "Disk space that their removal has freed", counts.freed_bytes)
+        yield make_counter("images_removed", "Unused images removed from this node", counts.removed)
+        yield make_counter("images_freed_bytes", "Disk space that their removal has freed", counts.freed_bytes)
 
     return collect
 
 
-def collect_loop_metrics(lag: LoopLag) -> Source:
+def collect_loop_metrics(lag: LoopLagMonitor) -> Source:
     """Return a metrics source for how long task steps blocked the event loop."""
 
     def collect() -> Iterator[Metric]:
         report = lag.report()
-        yield gauge("loop_lag_max_seconds", f"The longest step of the loop ({report.longest_task})", report.longest_s)
+        yield make_gauge(
+            "loop_lag_max_seconds", f"The longest step of the loop ({report.longest_task})", report.longest_s
+        )
         about = f"The most CPU time of a step of the loop ({report.longest_cpu_task})"
-        yield gauge("loop_lag_max_cpu_seconds", about, report.longest_cpu_s)
+        yield make_gauge("loop_lag_max_cpu_seconds", about, report.longest_cpu_s)
         steps = CounterMetricFamily("hivemind_loop_slow_steps", "Steps of the loop longer than", labels=["over_s"])
         for bound_s, count in zip(BUCKETS_S, report.steps_over, strict=True):
             steps.add_metric([str(bound_s)], count)
@@ -228,7 +234,7 @@ def collect_struct_metrics(prefix: str, about: str, snapshot: Callable[[], objec
         for field in struct.__struct_fields__:  # type: ignore[attr-defined]
             value = getattr(struct, field)
             if isinstance(value, int | float):
-                yield gauge(f"{prefix}_{field}", f"{about}: {field.replace('_', ' ')}", value)
+                yield make_gauge(f"{prefix}_{field}", f"{about}: {field.replace('_', ' ')}", value)
 
     return collect
 

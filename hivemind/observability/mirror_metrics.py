@@ -11,7 +11,7 @@ from consensus.model.namespace import DEFAULT, short, split
 from hivemind.observability.metrics import Source
 
 
-def collect_copy_metrics(list_lags: Callable[[], Iterable[tuple[str, float]]]) -> Source:
+def collect_mirror_lag_metrics(list_lags: Callable[[], Iterable[tuple[str, float]]]) -> Source:
     """Return a metrics source for replication lag. `list_lags` returns (volume name, lag in seconds) pairs."""
 
     def collect() -> Iterator[Metric]:

@@ -24,9 +24,9 @@ def is_service() -> bool:
     return bool(os.environ.get("NOTIFY_SOCKET"))
 
 
-def started(status: str) -> None:
+def notify_started(status: str) -> None:
     """Notify systemd that the daemon is ready. `systemctl status` shows the text `status`."""
-    _notify(f"READY=1\nSTATUS={_one_line(status)}")
+    _notify(f"READY=1\nSTATUS={_collapse_whitespace(status)}")
 
 
 def leaving() -> None:
@@ -41,9 +41,9 @@ def stopping() -> None:
     _notify("STOPPING=1\nSTATUS=stopping")
 
 
-def delay_stop(status: str, seconds: float) -> None:
+def extend_stop_timeout(status: str, seconds: float) -> None:
     """Notify systemd that the daemon is stopping and needs up to `seconds` more, overriding `TimeoutStopSec`."""
-    _notify(f"STOPPING=1\nSTATUS={_one_line(status)}\nEXTEND_TIMEOUT_USEC={round(seconds * 1e6)}")
+    _notify(f"STOPPING=1\nSTATUS={_collapse_whitespace(status)}\nEXTEND_TIMEOUT_USEC={round(seconds * 1e6)}")
 
 
 async def is_machine_stopping() -> bool:
@@ -51,7 +51,7 @@ async def is_machine_stopping() -> bool:
     return await _query_systemctl("is-system-running") == "stopping"
 
 
-async def is_stopping_for_good() -> bool:
+async def is_stopping_without_restart() -> bool:
     """Return whether the daemon is being stopped by `systemctl stop` or a shutdown, rather than restarted."""
     # The columns are the job's number, its unit, its type and its state.
     job = (await _query_systemctl("list-jobs", "--no-legend", "--full", "hivemind.service")).split()
@@ -93,5 +93,5 @@ def _notify(message: str) -> None:
             log.warning("service_manager_not_reached", socket=address, reason=str(error))
 
 
-def _one_line(text: str) -> str:
+def _collapse_whitespace(text: str) -> str:
     return " ".join(text.split())

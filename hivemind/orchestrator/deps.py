@@ -23,7 +23,7 @@ LastLines = Callable[[Task, int], Awaitable[Sequence[str]]]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Deps:
+class OrchestratorDeps:
     """What the orchestrator needs from the rest of the daemon.
 
     Attributes:

@@ -20,11 +20,13 @@ log = structlog.get_logger()
 BARRIER_TIMEOUT_S = 5.0
 
 
-async def while_leading(raft: RaftView, work: Callable[[int], Awaitable[None]], *, retry_pause_s: float = 0.5) -> None:
+async def run_while_leader(
+    raft: RaftView, work: Callable[[int], Awaitable[None]], *, retry_pause_s: float = 0.5
+) -> None:
     """Call `work` with the number of each term in which this node leads. Runs until cancelled."""
 
     async def lead(term: int) -> None:
-        await _catch_up(raft, retry_pause_s)
+        await _wait_for_earlier_terms(raft, retry_pause_s)
         await work(term)
 
     while True:
@@ -35,7 +37,7 @@ async def while_leading(raft: RaftView, work: Callable[[int], Awaitable[None]], 
             nursery.cancel_scope.cancel()
 
 
-async def _catch_up(raft: RaftView, retry_pause_s: float) -> None:
+async def _wait_for_earlier_terms(raft: RaftView, retry_pause_s: float) -> None:
     while True:
         try:
             await raft.wait_applied(await raft.read_barrier(timeout_s=BARRIER_TIMEOUT_S))

@@ -1,4 +1,6 @@
-"""The orchestrator's entry point: runs the reconciliation loop (`Term`) while this node is the Raft leader."""
+"""The orchestrator's entry point: runs the reconciliation loop (`LeaderTermLoop`) while this node is the Raft
+leader.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +8,9 @@ import structlog
 import trio
 
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.deps import Deps
-from hivemind.orchestrator.leading import while_leading
-from hivemind.orchestrator.term import Term
+from hivemind.orchestrator.deps import OrchestratorDeps
+from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.term import LeaderTermLoop
 
 log = structlog.get_logger()
 
@@ -16,7 +18,7 @@ log = structlog.get_logger()
 class Orchestrator:
     """The orchestrator service, which runs on every node but acts only on the leader."""
 
-    def __init__(self, deps: Deps, config: OrchestratorConfig | None = None) -> None:
+    def __init__(self, deps: OrchestratorDeps, config: OrchestratorConfig | None = None) -> None:
         self._deps = deps
         self._config = config or OrchestratorConfig()
         self._config.validate()
@@ -24,11 +26,11 @@ class Orchestrator:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled."""
         task_status.started()
-        await while_leading(self._deps.raft, self._lead, retry_pause_s=self._config.retry_pause_s)
+        await run_while_leader(self._deps.raft, self._lead, retry_pause_s=self._config.retry_pause_s)
 
     async def _lead(self, term: int) -> None:
         log.info("orchestrator_leads", term=term, index=self._deps.fsm.index)
         try:
-            await Term(self._deps, self._config).run()
+            await LeaderTermLoop(self._deps, self._config).run()
         finally:
             log.info("orchestrator_deposed", term=term)

@@ -16,36 +16,36 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.clock_steps import Steps
+from consensus.clock_steps import ClockJumps
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.wait import AwaitsApps
-from consensus.queries.apps.job_dependencies import is_unreleased, list_dependent_jobs
+from consensus.queries.apps.job_dependencies import has_pending_dependencies, list_dependent_jobs
 from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import failure_alerts, image_alerts
 from hivemind.orchestrator.apps import dependencies, global_apps, replicas, rolling, rollout
-from hivemind.orchestrator.apps.autoscaling import Autoscaling
+from hivemind.orchestrator.apps.autoscaling import Autoscaler
 from hivemind.orchestrator.apps.new_versions import NewVersionWatch
 from hivemind.orchestrator.apps.restart_dependents import DependentRestarts
 from hivemind.orchestrator.apps.stop_order import DeferredStops
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.nodes import evacuation, features, liveness, mass_loss, rescheduling, unisolated
-from hivemind.orchestrator.nodes.observer import Observer
+from hivemind.orchestrator.nodes.observer import NodeObserver
 from hivemind.orchestrator.placing import placement, rebalancing
-from hivemind.orchestrator.placing.balance_watch import BalanceWatch
+from hivemind.orchestrator.placing.balance_watch import RebalanceTrigger
 from hivemind.orchestrator.scheduled import jobs, pipelines, previews, runs
-from hivemind.orchestrator.scheduled.backups import BackupWatch
+from hivemind.orchestrator.scheduled.backups import BackupPlanner
 from hivemind.orchestrator.scheduled.pipeline_schedules import PipelineSchedules
 from hivemind.orchestrator.scheduled.rewinding import ScheduleRewinder
-from hivemind.orchestrator.scheduled.verifications import VerificationWatch
+from hivemind.orchestrator.scheduled.verifications import VerificationPlanner
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.preempt import list_preemption_exempt_tasks
 from hivemind.orchestrator.stacks import undo_copies
-from hivemind.orchestrator.stacks.waits import WaitWatch
+from hivemind.orchestrator.stacks.waits import QueuedOperationWatch
 from hivemind.orchestrator.timers import Timers
 from runtime.supervision.error_boundary import catch_and_report, leave_out_failing
 
@@ -80,7 +80,7 @@ It returns None if the stage has nothing to examine.
 """
 
 
-class Plans:
+class ReconcilerStages:
     """The reconciliation stages of one leadership term, with their caches.
 
     All stages start by examining the whole cluster, because the previous leader may have left work undone.
@@ -91,7 +91,7 @@ class Plans:
 
     def __init__(
         self,
-        observer: Observer,
+        observer: NodeObserver,
         config: OrchestratorConfig,
         node_metrics: Callable[[], NodeMetrics],
         state: State,
@@ -109,12 +109,12 @@ class Plans:
         self._held_global_apps, self._held_replicas = DeferredStops(), DeferredStops()
         self._waiting_restarts: list[str] = []
         self._agenda = Timers()
-        self.autoscaling = Autoscaling()
-        self._balance = BalanceWatch()
-        self._backups_due = BackupWatch()
-        self._verifications = VerificationWatch()
+        self.autoscaling = Autoscaler()
+        self._balance = RebalanceTrigger()
+        self._backups_due = BackupPlanner()
+        self._verifications = VerificationPlanner()
         self._rewinding = ScheduleRewinder()
-        self._waiting = WaitWatch()
+        self._waiting = QueuedOperationWatch()
         self._rollouts_due_at_s = INF
         self._pipelines_due_at_s = INF
         self._previews_due_at_s = INF
@@ -129,17 +129,17 @@ class Plans:
         self._awaited_apps: dict[tuple[str, int], AwaitsApps] = {}
         self.everything(state)
 
-    def touched(self, apps: Set[str]) -> None:
+    def mark_apps_changed(self, apps: Set[str]) -> None:
         """Record that these apps or jobs, or their tasks, have changed."""
         self._changed.add(apps)
-        self._balance.touched(apps)
-        self.autoscaling.touched(apps)
+        self._balance.mark_apps_changed(apps)
+        self.autoscaling.mark_apps_changed(apps)
 
     def everything(self, state: State) -> None:
         """Mark the whole cluster for re-examination, as after a proposal with an unknown outcome."""
         self._changed.add({*state.workloads, *state.task_ids_by_app})
-        self._balance.touched(state.apps.keys())
-        self.autoscaling.touched(state.apps.keys())
+        self._balance.mark_apps_changed(state.apps.keys())
+        self.autoscaling.mark_apps_changed(state.apps.keys())
         self._placed_on = None
 
     def stages(self, *, is_calm: bool = False) -> list[Stage]:
@@ -211,7 +211,7 @@ class Plans:
         return ReconcilerCall("rescheduling", 0, lambda: rescheduling.plan(state, wall_s))
 
     def _evacuation(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
-        self._evacuation_due_at_s = evacuation.due_at_s(state, self._config)
+        self._evacuation_due_at_s = evacuation.find_next_evacuation_s(state, self._config)
         return ReconcilerCall("evacuation", 0, lambda: evacuation.plan(state, self._config, wall_s))
 
     def _unisolated(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
@@ -224,7 +224,7 @@ class Plans:
 
     # -- which replicas and runs are desired
 
-    def _take_changed(self, stage: str, state: State) -> frozenset[str]:
+    def _pop_changed_names(self, stage: str, state: State) -> frozenset[str]:
         """Return the apps and jobs that changed since `stage` last ran, or that node changes may affect."""
         if state.nodes is not self._nodes:
             self._changed.add(self._list_affected_by_nodes(state))
@@ -233,30 +233,32 @@ class Plans:
 
     def _list_affected_by_nodes(self, state: State) -> set[str]:
         """Return the global apps, and the apps on nodes whose reasons for evicting tasks have changed."""
-        names = set(state.get_members(lookups.APPS_BY_TRAIT, "global"))
+        names = set(state.get_indexed_keys(lookups.APPS_BY_TRAIT, "global"))
         for node_id, node in state.nodes.items():
             before = self._nodes.get(node_id)
-            if before is not node and _eviction_reasons(node) != (
-                _NO_EVICTION_REASONS if before is None else _eviction_reasons(before)
+            if before is not node and _get_eviction_properties(node) != (
+                _NO_EVICTION_REASONS if before is None else _get_eviction_properties(before)
             ):
                 names |= {task.app for task in state.list_node_tasks(node_id)}
         return names
 
     def _global_apps(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        changed = self._take_changed(GLOBAL_APPS, state)
+        changed = self._pop_changed_names(GLOBAL_APPS, state)
         names = frozenset(name for name in changed if _is_global(state, name))
         names = self._held_global_apps.release(state, names, wall_s)
         size = len(state.nodes) * len(names)
-        return _plan_each(GLOBAL_APPS, size, "app", names, partial(global_apps.plan, state))
+        return _make_call_skipping_errors(GLOBAL_APPS, size, "app", names, partial(global_apps.plan, state))
 
     def _autoscaling(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        return _from_commands("autoscaling", self.autoscaling.plan(state, now_s))
+        return _wrap_planned_commands("autoscaling", self.autoscaling.plan(state, now_s))
 
     def _new_versions(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        return _from_commands(NEW_VERSIONS, self._data.plan(state, self._take_changed(NEW_VERSIONS, state), wall_s))
+        return _wrap_planned_commands(
+            NEW_VERSIONS, self._data.plan(state, self._pop_changed_names(NEW_VERSIONS, state), wall_s)
+        )
 
     def _followers(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        return _from_commands(FOLLOWERS, self._following.plan(state, self._take_changed(FOLLOWERS, state)))
+        return _wrap_planned_commands(FOLLOWERS, self._following.plan(state, self._pop_changed_names(FOLLOWERS, state)))
 
     def _rollouts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         if not state.changing_apps:
@@ -264,7 +266,7 @@ class Plans:
             return None
 
         def judge(apps: Sequence[str]) -> tuple[Sequence[AnyCommand], float]:
-            kept = replace(state, changing_apps=_keep(state.changing_apps, apps))
+            kept = replace(state, changing_apps=_restrict_index(state.changing_apps, apps))
             return rollout.evaluate(kept, wall_s, self._config.deploy_watch_s)
 
         def make() -> Sequence[AnyCommand]:
@@ -275,30 +277,32 @@ class Plans:
         return ReconcilerCall("rollouts", _size(state, state.changing_apps), make)
 
     def _rewind(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        return _from_commands("schedules", self._rewinding.plan(state, wall_s))
+        return _wrap_planned_commands("schedules", self._rewinding.plan(state, wall_s))
 
     def _jobs(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        changed = self._take_changed(JOBS, state).union(self._agenda.due(wall_s))
-        waiting = {name for name in list_dependent_jobs(state, changed) if is_unreleased(state.jobs[name])}
+        changed = self._pop_changed_names(JOBS, state).union(self._agenda.due(wall_s))
+        waiting = {name for name in list_dependent_jobs(state, changed) if has_pending_dependencies(state.jobs[name])}
         names = frozenset(name for name in changed | waiting if name in state.jobs)
-        return _plan_each(JOBS, 0, "job", names, lambda some: jobs.plan(state, some, wall_s))
+        return _make_call_skipping_errors(JOBS, 0, "job", names, lambda some: jobs.plan(state, some, wall_s))
 
     def _runs(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        changed = self._take_changed(RUNS, state).union(self._agenda.due(wall_s))
+        changed = self._pop_changed_names(RUNS, state).union(self._agenda.due(wall_s))
         for name in changed:
             job = state.jobs.get(name)
             due_s = INF
             with catch_and_report(f"job {name}"):
-                due_s = min(runs.due_s(state, name), INF if job is None else jobs.wake_s(state, job, wall_s))
+                due_s = min(
+                    runs.due_s(state, name), INF if job is None else jobs.compute_next_check_s(state, job, wall_s)
+                )
             self._agenda.note(name, due_s)
         owners = frozenset(name for name in changed if name in state.run_ids_by_owner)
-        return _plan_each(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))
+        return _make_call_skipping_errors(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))
 
     def _waits(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        return _from_commands("waits", self._waiting.plan(state, wall_s))
+        return _wrap_planned_commands("waits", self._waiting.plan(state, wall_s))
 
     def _backups(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        return _from_commands(
+        return _wrap_planned_commands(
             "backups", [*self._backups_due.plan(state, wall_s), *self._verifications.plan(state, wall_s)]
         )
 
@@ -309,22 +313,22 @@ class Plans:
             return None
         commands, self._undo_due_at_s = _plan_expiries(undo_copies.plan, state, wall_s)
         self._undo_judged_by = () if commands else basis
-        return _from_commands("undo copies", commands)
+        return _wrap_planned_commands("undo copies", commands)
 
     def _pipelines(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         scheduled = self._schedules.plan(state, wall_s)
         if not state.pipeline_runs:
             self._pipelines_due_at_s = INF
-            return _from_commands("pipelines", scheduled)
+            return _wrap_planned_commands("pipelines", scheduled)
         commands, self._pipelines_due_at_s = pipelines.plan(state, wall_s, self._config.deploy_watch_s)
-        return _from_commands("pipelines", [*scheduled, *commands])
+        return _wrap_planned_commands("pipelines", [*scheduled, *commands])
 
     def _previews(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         commands, self._previews_due_at_s = _plan_expiries(previews.plan, state, wall_s)
-        return _from_commands("previews", commands)
+        return _wrap_planned_commands("previews", commands)
 
     def _failure_alerts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall:
-        apps = self._take_changed(ALERTS, state)
+        apps = self._pop_changed_names(ALERTS, state)
         refresh = now_s >= self._alerts_refreshed_s + failure_alerts.REFRESH_S
         if refresh:
             self._alerts_refreshed_s = now_s
@@ -338,7 +342,7 @@ class Plans:
         )
 
     def _image_alerts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        apps: Collection[str] = self._take_changed(IMAGE_ALERTS, state)
+        apps: Collection[str] = self._pop_changed_names(IMAGE_ALERTS, state)
         judged_by = (state.image_scans, state.image_policies)
         if judged_by[0] is not self._judged_by[0] or judged_by[1] is not self._judged_by[1]:
             self._judged_by, apps = judged_by, state.apps.keys()
@@ -347,19 +351,24 @@ class Plans:
         return ReconcilerCall(IMAGE_ALERTS, len(apps), lambda: image_alerts.plan(state, apps, wall_s))
 
     def _replicas(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        changed = self._take_changed(REPLICAS, state).union(replicas.list_stopping_all(state))
+        changed = self._pop_changed_names(REPLICAS, state).union(replicas.list_stop_all_rollout_apps(state))
         apps = self._held_replicas.release(state, changed, wall_s)
-        return _plan_each(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
+        return _make_call_skipping_errors(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
 
     def _rolling(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        apps = self._take_changed(ROLLING, state).union(rolling.list_dependent_rollouts(state), self._waiting_restarts)
+        apps = self._pop_changed_names(ROLLING, state).union(
+            rolling.list_dependent_rollouts(state), self._waiting_restarts
+        )
         self._waiting_restarts = rolling.list_waiting_restarts(state, apps)
-        return _plan_each(ROLLING, _size(state, apps), "app", apps, partial(rolling.plan, state))
+        return _make_call_skipping_errors(ROLLING, _size(state, apps), "app", apps, partial(rolling.plan, state))
 
     # -- where they run
 
     def _placement(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
-        basis, awaited_apps = placement.select_inputs(state), _plan_unplaced(state, dependencies.map_awaited_apps)
+        basis, awaited_apps = (
+            placement.select_inputs(state),
+            _plan_unplaced_skipping_errors(state, dependencies.map_awaited_apps),
+        )
         unchanged = (
             self._placed_on is not None
             and all(a is b for a, b in zip(basis, self._placed_on, strict=True))
@@ -368,15 +377,15 @@ class Plans:
         )
         self._placed_on, self._awaited_apps = basis, awaited_apps
         if not unchanged:
-            self._spared = _plan_unplaced(state, list_preemption_exempt_tasks)
+            self._spared = _plan_unplaced_skipping_errors(state, list_preemption_exempt_tasks)
         if unchanged or not state.unplaced_task_ids:
             return None
         node_metrics = self._node_metrics()
         unplaced = len(state.unplaced_task_ids)
         apps = min(unplaced, len(state.apps) + len(state.jobs))
-        size = apps * SIZE_OF_APP + unplaced + len(state.nodes) + self._reserved.uncounted(state)
+        size = apps * SIZE_OF_APP + unplaced + len(state.nodes) + self._reserved.count_uncached_tasks(state)
         place = partial(placement.plan, node_metrics=node_metrics, cache=self._reserved)
-        return ReconcilerCall("placement", size, lambda: _plan_unplaced(state, place))
+        return ReconcilerCall("placement", size, lambda: _plan_unplaced_skipping_errors(state, place))
 
     def _rebalancing(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         apps = self._balance.check_once(state, now_s, wall_s)
@@ -391,7 +400,7 @@ class Plans:
 
 
 def _plan_expiries(
-    plan: Callable[[State, float, Steps], tuple[_Plan, float]], state: State, wall_s: float
+    plan: Callable[[State, float, ClockJumps], tuple[_Plan, float]], state: State, wall_s: float
 ) -> tuple[_Plan, float]:
     """Run a planner that expires objects, giving it a time that has certainly passed even if the clock is wrong.
 
@@ -402,7 +411,7 @@ def _plan_expiries(
     return commands, due_s if expiry_s == wall_s else wall_s + clock.UNTRUSTED_CLOCK_POLL_S
 
 
-def _from_commands(name: str, commands: Sequence[AnyCommand]) -> ReconcilerCall | None:
+def _wrap_planned_commands(name: str, commands: Sequence[AnyCommand]) -> ReconcilerCall | None:
     """Wrap commands that were already planned inline, or return None if there are none.
 
     This is for cheap reconcilers with mutable state, which must not run in a thread.
@@ -410,14 +419,14 @@ def _from_commands(name: str, commands: Sequence[AnyCommand]) -> ReconcilerCall 
     return ReconcilerCall(name, 0, lambda: commands) if commands else None
 
 
-def _plan_each(
+def _make_call_skipping_errors(
     stage: str, size: int, kind: str, names: Collection[str], plan: Callable[[Sequence[str]], Sequence[AnyCommand]]
 ) -> ReconcilerCall | None:
     """Return the call that plans for `names`, skipping any that make `plan` raise. None if there are no names."""
     return ReconcilerCall(stage, size, lambda: leave_out_failing(kind, names, plan)) if names else None
 
 
-def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
+def _plan_unplaced_skipping_errors(state: State, plan: Callable[[State], T]) -> T:
     """Return `plan(state)`, leaving out the unplaced tasks of any app for which it raises. Those tasks stay
     unplaced.
     """
@@ -429,12 +438,12 @@ def _plan_unplaced(state: State, plan: Callable[[State], T]) -> T:
             return plan(state)
         chosen = frozenset(names)
         task_ids = [task_id for task_id in unplaced if state.tasks[task_id].app in chosen]
-        return plan(replace(state, unplaced_task_ids=_keep(unplaced, task_ids)))
+        return plan(replace(state, unplaced_task_ids=_restrict_index(unplaced, task_ids)))
 
     return leave_out_failing("app", sorted(apps), plan_for)
 
 
-def _keep(keys: Map[str, None], kept: Collection[str]) -> Map[str, None]:
+def _restrict_index(keys: Map[str, None], kept: Collection[str]) -> Map[str, None]:
     """Return an index restricted to the keys in `kept`, or the same object if that is all of them."""
     return keys if len(kept) == len(keys) else Map(dict.fromkeys(kept))
 
@@ -448,7 +457,7 @@ _EvictionReasons = tuple[bool, bool, list[Taint], tuple[HostPort, ...], dict[str
 _NO_EVICTION_REASONS: _EvictionReasons = (False, False, [], (), {}, None, False)
 
 
-def _eviction_reasons(node: Node) -> _EvictionReasons:
+def _get_eviction_properties(node: Node) -> _EvictionReasons:
     """Return all of a node's properties that can evict tasks from it."""
     is_lost = node.status is NodeStatus.LOST
     return node.draining, node.evacuated, node.taints, node.taken_ports, node.host_paths, node.tenant, is_lost

@@ -29,16 +29,16 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import failure_alerts
 from hivemind.orchestrator.apps.cpu_reader import CpuReader
-from hivemind.orchestrator.apps.failed_replicas import add_output_of_run, with_failed_replicas
+from hivemind.orchestrator.apps.failed_replicas import append_run_log_to_alert, attach_failed_replica_logs
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.deps import Deps
+from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.nodes import mass_loss, rescheduling, voters
-from hivemind.orchestrator.nodes.observer import Observer
+from hivemind.orchestrator.nodes.observer import NodeObserver
 from hivemind.orchestrator.nodes.pinger import Pinger
-from hivemind.orchestrator.plans import Plans, ReconcilerCall, Stage
+from hivemind.orchestrator.plans import ReconcilerCall, ReconcilerStages, Stage
 from runtime.supervision.error_boundary import catch_and_report, collect_failed_units, report_error
 from runtime.supervision.problems import end_problem, record_problem
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
@@ -75,16 +75,16 @@ class _HealthyNodesCache(Struct, frozen=True):
         return state.nodes is self.nodes and state.cluster is self.cluster and now_s < self.until_s
 
 
-class Term:
+class LeaderTermLoop:
     """The reconciliation loop and its state for one term. Call `run` once, and cancel it when the term ends."""
 
-    def __init__(self, deps: Deps, config: OrchestratorConfig) -> None:
+    def __init__(self, deps: OrchestratorDeps, config: OrchestratorConfig) -> None:
         self._deps = deps
         self._config = config
-        self._observer = Observer(deps.self_id, config)
-        self._plans = Plans(self._observer, config, deps.members.node_metrics, deps.fsm.state)
+        self._observer = NodeObserver(deps.self_id, config)
+        self._plans = ReconcilerStages(self._observer, config, deps.members.node_metrics, deps.fsm.state)
         # A reference cycle would keep an ended term, and the state in its plans, in memory.
-        wake = partial(Term._wake, weakref.proxy(self))
+        wake = partial(LeaderTermLoop._wake, weakref.proxy(self))
         self._pinger = Pinger(deps.ping, self._observer, config, wake)
         self._cpu = CpuReader(deps, self._plans.autoscaling, config.cpu_read_s, wake)
         self._woken = trio.Event()
@@ -100,16 +100,16 @@ class Term:
 
     async def run(self) -> None:
         fsm = self._deps.fsm
-        fsm.on_touch(self._plans.touched)
+        fsm.add_app_change_listener(self._plans.mark_apps_changed)
         try:
             async with trio.open_nursery() as nursery:
                 pings = Workers(nursery)
                 nursery.start_soon(self._follow_members)
                 nursery.start_soon(self._follow_replica, fsm.index)
-                nursery.start_soon(keep_running, "CPU measurements", self._cpu.run)
+                nursery.start_soon(run_with_restarts, "CPU measurements", self._cpu.run)
                 while True:
                     self._woken = trio.Event()
-                    pause_s = await self._round(nursery, pings)
+                    pause_s = await self._run_round(nursery, pings)
                     # The first change after an idle period is handled immediately; later ones wait for the batch
                     # window.
                     earliest_s = trio.current_time() + max(self._config.batch_window_s, pause_s)
@@ -117,7 +117,7 @@ class Term:
                         await self._woken.wait()
                     await trio.sleep_until(earliest_s)
         finally:
-            fsm.off_touch(self._plans.touched)
+            fsm.remove_app_change_listener(self._plans.mark_apps_changed)
 
     async def _follow_members(self) -> None:
         while True:
@@ -130,7 +130,7 @@ class Term:
             index = await self._deps.fsm.watch.wait_past(index)
             self._woken.set()
 
-    async def _round(self, nursery: trio.Nursery, pings: Workers) -> float:
+    async def _run_round(self, nursery: trio.Nursery, pings: Workers) -> float:
         """Run all stages once. Returns the minimum pause before the next round, in seconds."""
         fsm, pause_s = self._deps.fsm, 0.0
         nodes, cluster, now_s = fsm.state.nodes, fsm.state.cluster, trio.current_time()
@@ -161,7 +161,7 @@ class Term:
             self._wake()
         if not is_calm:
             self._check_voters(nursery)
-        if may_be_calm and not self._changing_voters and not self._awaits_nodes():
+        if may_be_calm and not self._changing_voters and not self._needs_node_polling():
             deadline_s = min((at_s for at_s in self._observer.deadlines_s() if at_s > now_s), default=math.inf)
             self._calm = _HealthyNodesCache(nodes, cluster, min(now_s + RECHECK_S, deadline_s), deadline_s)
         return pause_s
@@ -197,10 +197,10 @@ class Term:
             if isinstance(command, AdvanceDeployment) and command.move is Move.FAIL:
                 # The deployment must fail even if its replicas' last log lines cannot be attached.
                 with catch_and_report("last lines of failed replicas"):
-                    command = await with_failed_replicas(command, self._deps.fsm.state, self._deps.last_lines)
+                    command = await attach_failed_replica_logs(command, self._deps.fsm.state, self._deps.last_lines)
             elif isinstance(command, RaiseAlert):
                 with catch_and_report("last lines of a failed run"):
-                    command = await add_output_of_run(command, self._deps.fsm.state, self._deps.last_lines)
+                    command = await append_run_log_to_alert(command, self._deps.fsm.state, self._deps.last_lines)
             try:
                 committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
             except ConsensusError:
@@ -245,13 +245,13 @@ class Term:
         self._changing_voters = False
         self._wake()
 
-    def _awaits_nodes(self) -> bool:
+    def _needs_node_polling(self) -> bool:
         """Return whether a pending node or voter change requires polling every `RECHECK_S`."""
         state, evidence = self._deps.fsm.state, self._observer.evidence(trio.current_time())
         return (
             mass_loss.pauses_rescheduling(state)
-            or voters.may_change(state.nodes, self._deps.self_id, self._deps.raft.voters, evidence, self._config)
-            or rescheduling.awaits_nodes(state)
+            or voters.is_change_pending(state.nodes, self._deps.self_id, self._deps.raft.voters, evidence, self._config)
+            or rescheduling.has_tasks_on_lost_nodes(state)
         )
 
     def _next_deadline_s(self) -> float:
@@ -259,7 +259,7 @@ class Term:
         deadlines_s = (
             [at_s for at_s in self._observer.deadlines_s() if at_s > now_s] if calm is None else [calm.deadline_s]
         )
-        if (calm is None and self._awaits_nodes()) or any(failure_alerts.apps_with_alerts(state)):
+        if (calm is None and self._needs_node_polling()) or any(failure_alerts.list_apps_with_alerts(state)):
             deadlines_s.append(now_s + RECHECK_S)
         deadlines_s += self._plans.deadlines_s(state, now_s, self._deps.wall_s())
         if (due_at_s := self._plans.due_at_s) < math.inf:

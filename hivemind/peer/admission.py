@@ -55,7 +55,7 @@ class ConnectionLimiter:
             _decrement(self._streams, address)
 
 
-class LogBudget:
+class LogRateLimiter:
     """A token bucket for log lines, so that invalid connections cannot fill the disk."""
 
     def __init__(self, *, burst: int = 20, per_s: float = 1.0) -> None:

@@ -80,8 +80,8 @@ class ClusterCA:
             .issuer_name(name)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(_utc(start_s - CLOCK_SKEW_S))
-            .not_valid_after(_utc(end_s + CA_LIFETIME_S))
+            .not_valid_before(_to_utc_datetime(start_s - CLOCK_SKEW_S))
+            .not_valid_after(_to_utc_datetime(end_s + CA_LIFETIME_S))
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_CERT_SIGN, critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -170,16 +170,16 @@ class ClusterCA:
         """
         if not is_node_id(node_id):
             raise CertificateInvalid(f"not a node id: {node_id!r}")
-        public_key = _requested_key(csr_pem)
+        public_key = _read_csr_public_key(csr_pem)
         name = CertificateName(cluster_id=self.cluster_id, node_id=node_id)
         certificate = (
             x509.CertificateBuilder()
-            .subject_name(_subject(name))
+            .subject_name(_make_subject(name))
             .issuer_name(self._certificate.subject)
             .public_key(public_key)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(_utc((min(now_s, KNOWN_PAST_S) if any_clock else now_s) - CLOCK_SKEW_S))
-            .not_valid_after(_utc(now_s + lifetime_s))
+            .not_valid_before(_to_utc_datetime((min(now_s, KNOWN_PAST_S) if any_clock else now_s) - CLOCK_SKEW_S))
+            .not_valid_after(_to_utc_datetime(now_s + lifetime_s))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_SIGNATURE, critical=True)
             .add_extension(
@@ -248,7 +248,7 @@ def check_issued_by(leaf: x509.Certificate, ca: x509.Certificate, *, now_s: floa
         leaf.verify_directly_issued_by(ca)
     except (InvalidSignature, ValueError, TypeError) as error:
         raise CertificateInvalid("the certificate was not issued by this cluster's CA") from error
-    now = _utc(now_s)
+    now = _to_utc_datetime(now_s)
     for label, certificate in (("certificate", leaf), ("CA certificate", ca)):
         if now > certificate.not_valid_after_utc:
             raise CertificateInvalid(
@@ -261,7 +261,7 @@ def check_issued_by(leaf: x509.Certificate, ca: x509.Certificate, *, now_s: floa
             )
 
 
-def _requested_key(csr_pem: str) -> ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey:
+def _read_csr_public_key(csr_pem: str) -> ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey:
     try:
         request = x509.load_pem_x509_csr(csr_pem.encode())
         if not request.is_signature_valid:
@@ -274,7 +274,7 @@ def _requested_key(csr_pem: str) -> ec.EllipticCurvePublicKey | ed25519.Ed25519P
     return key
 
 
-def _subject(name: CertificateName) -> x509.Name:
+def _make_subject(name: CertificateName) -> x509.Name:
     return x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, name.cluster_id),
@@ -283,5 +283,5 @@ def _subject(name: CertificateName) -> x509.Name:
     )
 
 
-def _utc(seconds: float) -> datetime:
+def _to_utc_datetime(seconds: float) -> datetime:
     return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=int(seconds))

@@ -76,7 +76,7 @@ class CallConnection:
         try:
             await self.opened.wait()
             if self.failure is not None or self._connection is None:
-                raise self._lost(ambiguous=False)
+                raise self._copy_connection_error(ambiguous=False)
             return await self._call(self._connection, call)
         finally:
             self._users -= 1
@@ -117,16 +117,18 @@ class CallConnection:
             raise
         else:
             try:
-                await self._carry(self._connection)
+                await self._exchange_messages(self._connection)
             except trio.Cancelled:
                 failure = PeerUnreachable(self.node_id, "the peer channel is closed", ambiguous=True)
                 raise
             finally:
                 await self._connection.aclose()
         finally:
-            self._end(failure or PeerUnreachable(self.node_id, "the connection was lost", ambiguous=True))
+            self._fail_pending_calls(
+                failure or PeerUnreachable(self.node_id, "the connection was lost", ambiguous=True)
+            )
 
-    async def _carry(self, connection: Connection) -> None:
+    async def _exchange_messages(self, connection: Connection) -> None:
         """Carry calls until the connection ends.
 
         `failure` is then set before any checkpoint, so that no new call can use the closed connection.
@@ -174,9 +176,9 @@ class CallConnection:
         for message in messages:
             match message:
                 case Response(call_id, body):
-                    self._settle(call_id, body, None)
+                    self._complete_call(call_id, body, None)
                 case Failure(call_id, code, text):
-                    self._settle(call_id, None, PeerRefusal(code, text))
+                    self._complete_call(call_id, None, PeerRefusal(code, text))
                 case Pong():
                     pass
                 case Refused(_, text):
@@ -207,23 +209,23 @@ class CallConnection:
             if (self._pending or self._awaits_peer) and not len(self._outbox):
                 self._awaits_peer |= self._outbox.offer(connection.encode(Ping()))
 
-    def _settle(self, call_id: int, body: Any, error: PeerError | None) -> None:
+    def _complete_call(self, call_id: int, body: Any, error: PeerError | None) -> None:
         pending = self._pending.pop(call_id, None)
         if pending is not None:
             pending.body = body
             pending.error = error
             pending.settled.set()
 
-    def _end(self, failure: PeerError) -> None:
+    def _fail_pending_calls(self, failure: PeerError) -> None:
         self.failure = self.failure or failure
         self.opened.set()
         for pending in self._pending.values():
-            pending.error = self._lost(ambiguous=pending.sent)
+            pending.error = self._copy_connection_error(ambiguous=pending.sent)
             pending.settled.set()
         self._pending.clear()
         self._outbox.close()
 
-    def _lost(self, *, ambiguous: bool) -> PeerError:
+    def _copy_connection_error(self, *, ambiguous: bool) -> PeerError:
         """Return a fresh copy of the connection's error.
 
         A shared exception would accumulate all callers' tracebacks.

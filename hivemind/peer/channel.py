@@ -11,13 +11,13 @@ import structlog
 import trio
 
 from hivemind.peer.calls import CallPool, OutgoingCall
-from hivemind.peer.client import Dialler, Resolver, call_at
+from hivemind.peer.client import Dialler, Resolver, call_at_address
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import ConnectionLost
 from hivemind.peer.dead_peers import DeadPeerDetector
 from hivemind.peer.identity import Identity
 from hivemind.peer.links import Links
-from hivemind.peer.messages import Claim, Request, plain_copy
+from hivemind.peer.messages import Claim, Request, copy_via_msgpack
 from hivemind.peer.metrics import Counters, PeerMetrics
 from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.resumption import ResumableCalls
@@ -106,7 +106,7 @@ class PeerChannel:
         """
         self._services.join = handler
 
-    def serve_vouch(self, handler: JoinHandler) -> None:
+    def serve_secret_proof(self, handler: JoinHandler) -> None:
         """Register the handler that proves knowledge of the shared secret to nodes without a certificate.
 
         See the `shared_secret_auth` module.
@@ -135,12 +135,12 @@ class PeerChannel:
         """
         self._services.check_claim, self._services.duplicate_found = check, found
 
-    async def wait_duplicated(self) -> str:
+    async def wait_rejected_as_duplicate(self) -> str:
         """Wait until a peer rejects this daemon as a duplicate, and return the peer's message."""
         await self._dialler.duplicated.wait()
         return self._dialler.duplicate_fact
 
-    def follow_callers(self, wait_for_index: Callable[[int], Awaitable[None]]) -> None:
+    def set_caller_index_barrier(self, wait_for_index: Callable[[int], Awaitable[None]]) -> None:
         """Make handlers wait until this node has caught up with the caller's Raft log.
 
         `wait_for_index` is awaited before the handler of each call or stream that carries the caller's log index.
@@ -183,15 +183,15 @@ class PeerChannel:
         with trio.move_on_after(timeout_s):
             if node_id == self.node_id:
                 call.sent = True
-                return plain_copy(await self._services.call(node_id, service, plain_copy(body)))
+                return copy_via_msgpack(await self._services.call(node_id, service, copy_via_msgpack(body)))
             if index and self._resumable is not None:
                 return await self._resumable.call(node_id, call)
-            return await self._pool(node_id).call(node_id, call)
+            return await self._require_call_pool(node_id).call(node_id, call)
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
 
     async def call_at(self, address: tuple[str, int], node_id: str, service: str, *, timeout_s: float) -> Any:
         """Call a service at an explicit address, over a dedicated connection, without a body or a `claim`."""
-        return await call_at(self._trust, node_id, address, service, None, timeout_s=timeout_s)
+        return await call_at_address(self._trust, node_id, address, service, None, timeout_s=timeout_s)
 
     @asynccontextmanager
     async def open_stream(
@@ -204,10 +204,10 @@ class PeerChannel:
             PeerRefusal: the node does not have the service.
         """
         if node_id == self.node_id:
-            async with self._local_stream(service, request) as stream:
+            async with self._open_local_stream(service, request) as stream:
                 yield stream
             return
-        self._pool(node_id)
+        self._require_call_pool(node_id)
         limit = self._dial_limits.setdefault(node_id, trio.CapacityLimiter(self._config.max_dials_per_peer))
         async with limit:
             connection = await self._dialler.dial(node_id, "stream", service)
@@ -257,7 +257,7 @@ class PeerChannel:
                         resumable,
                         self._config,
                         self._counters,
-                        self._links.peer_seen,
+                        self._links.on_peer_seen,
                         self._lost,
                     )
                     self._links.start(nursery)
@@ -277,13 +277,13 @@ class PeerChannel:
             with trio.move_on_after(_CLOSE_TIMEOUT_S):
                 await self._ended.wait()
 
-    def _pool(self, node_id: str) -> CallPool:
+    def _require_call_pool(self, node_id: str) -> CallPool:
         if self._calls is None:
             raise PeerUnreachable(node_id, "the peer channel does not run")
         return self._calls
 
     @asynccontextmanager
-    async def _local_stream(self, service: str, request: Any) -> AsyncIterator[PeerStream]:
+    async def _open_local_stream(self, service: str, request: Any) -> AsyncIterator[PeerStream]:
         if not self._services.has_stream(service):
             raise unknown_service(service)
         nursery = self._nursery
@@ -292,7 +292,7 @@ class PeerChannel:
         ours, theirs = memory_duplex_pair()
         chunk_bytes = self._config.stream_chunk_bytes
         served = PeerStream(self.node_id, theirs, chunk_bytes=chunk_bytes)
-        nursery.start_soon(self._serve_local, service, plain_copy(request), served)
+        nursery.start_soon(self._serve_local, service, copy_via_msgpack(request), served)
         async with PeerStream(self.node_id, ours, chunk_bytes=chunk_bytes) as stream:
             yield stream
 

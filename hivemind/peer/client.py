@@ -10,7 +10,7 @@ import trio
 
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.hello import check_welcome, refusal_error
+from hivemind.peer.hello import check_welcome, make_refusal_error
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import DUPLICATE, REMOVED, Claim, Failure, Hello, Kind, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
@@ -73,7 +73,7 @@ class Dialler:
         connection = Connection(stream, max_frame_bytes=self._config.max_stranger_frame_bytes, counters=self._counters)
         try:
             await handshake(stream)
-            await self._hello(connection, node_id, kind, service)
+            await self._exchange_hello(connection, node_id, kind, service)
         except TlsRefused as error:
             await connection.aclose()
             self._counters.handshakes_failed += 1
@@ -92,20 +92,20 @@ class Dialler:
         connection.allow(self._config.max_frame_bytes)
         return connection
 
-    async def _hello(self, connection: Connection, node_id: str, kind: Kind, service: str) -> None:
+    async def _exchange_hello(self, connection: Connection, node_id: str, kind: Kind, service: str) -> None:
         us = self._trust.us
         hello = Hello(us.min_version, us.max_version, us.node_id, us.cluster_id, kind, service, self._claim)
         await connection.send(hello)
         match await connection.receive():
             case Welcome() as welcome:
                 try:
-                    name = self._trust.check_peer(connection.peer_certificate_der() or b"")
+                    name = self._trust.check_peer_certificate(connection.peer_certificate_der() or b"")
                     check_welcome(welcome, name, node_id, us)
                 except (CertificateInvalid, PeerUntrusted) as error:
                     problem = error.reason if isinstance(error, PeerUntrusted) else str(error)
                     await connection.send(Refused("untrusted", problem))
                     raise PeerUntrusted(node_id, problem) from error
-                self.removal_notices.welcomed()
+                self.removal_notices.record_accepted()
             case Refused(code, message) as refused:
                 if code == REMOVED:
                     self.removal_notices.refused(message, trio.current_time())
@@ -113,14 +113,14 @@ class Dialler:
                     await connection.send(refused)
                     self.duplicate_fact = message
                     self.duplicated.set()
-                raise refusal_error(node_id, refused)
+                raise make_refusal_error(node_id, refused)
             case None:
                 raise PeerUnreachable(node_id, "it closed the connection instead of responding to our hello")
             case other:
                 raise PeerUnreachable(node_id, f"it responded to our hello with {type(other).__name__}")
 
 
-async def greet(trust: Trust, node_id: str, address: tuple[str, int], claim: Claim) -> None:
+async def check_handshake(trust: Trust, node_id: str, address: tuple[str, int], claim: Claim) -> None:
     """Perform a handshake with the node at `address` to check that it accepts the daemon identified by `claim`.
 
     Raises `PeerUnreachable`, or a subclass such as `NameInUse`, if it does not.
@@ -137,10 +137,10 @@ async def call_once(
     Raises:
         PeerUnreachable, PeerTimeout, PeerRefusal
     """
-    return await call_at(Trust(identity), node_id, address, service, body, timeout_s=timeout_s)
+    return await call_at_address(Trust(identity), node_id, address, service, body, timeout_s=timeout_s)
 
 
-async def call_at(
+async def call_at_address(
     trust: Trust, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
 ) -> Any:
     """Make one call over a dedicated connection, like `call_once`, but with the TLS contexts of `trust`."""

@@ -10,9 +10,9 @@ from collections import deque
 import trio
 
 from hivemind.peer.frames import FrameDecoder, FrameError
-from hivemind.peer.messages import Message, data_head, decode_payload, encode_frame
+from hivemind.peer.messages import Message, decode_payload, encode_frame, make_data_header
 from hivemind.peer.metrics import Counters
-from hivemind.peer.tls import TlsRefused, explain
+from hivemind.peer.tls import TlsRefused, convert_tls_error
 from hivemind.peer.tls_stream import TlsStream
 from runtime.network.bulk import Bytes, Steps
 
@@ -58,7 +58,7 @@ class Connection:
         try:
             await self.stream.send_all(frames)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise _lost(error) from error
+            raise _to_connection_lost(error) from error
         self._counters.bytes_out += len(frames)
 
     def sending(self, data: Bytes) -> Steps[None]:
@@ -66,11 +66,11 @@ class Connection:
 
         No other task may use this connection in the meantime.
         """
-        head = data_head(len(data))
+        head = make_data_header(len(data))
         try:
             yield from self.stream.sending(data, head)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise _lost(error) from error
+            raise _to_connection_lost(error) from error
         self._counters.frames_out += 1
         self._counters.bytes_out += len(head) + len(data)
 
@@ -82,7 +82,7 @@ class Connection:
         try:
             sent = self.stream.send_now(frame)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise _lost(error) from error
+            raise _to_connection_lost(error) from error
         self._counters.bytes_out += len(frame) if sent else 0
         return sent
 
@@ -109,8 +109,8 @@ class Connection:
             try:
                 data = yield from self.stream.receiving(self._decoder.missing_bytes)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise _lost(error) from error
-            payloads = self._payloads(data)
+                raise _to_connection_lost(error) from error
+            payloads = self._split_payloads(data)
             if payloads is None:
                 return None
             self._received.extend(payloads)
@@ -139,10 +139,10 @@ class Connection:
         try:
             data = await self.stream.receive_some(self._decoder.missing_bytes)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise _lost(error) from error
-        return self._payloads(data)
+            raise _to_connection_lost(error) from error
+        return self._split_payloads(data)
 
-    def _payloads(self, data: bytes) -> list[memoryview] | None:
+    def _split_payloads(self, data: bytes) -> list[memoryview] | None:
         """Feed `data` to the frame decoder, and return the completed payloads, or None at the end of the stream."""
         if not data:
             if self._decoder.buffered_bytes:
@@ -173,6 +173,6 @@ class Connection:
         await trio.aclose_forcefully(self.stream)
 
 
-def _lost(error: Exception) -> ConnectionLost:
-    reason = explain(error)
+def _to_connection_lost(error: Exception) -> ConnectionLost:
+    reason = convert_tls_error(error)
     return ConnectionLost(str(reason), untrusted=isinstance(reason, TlsRefused))

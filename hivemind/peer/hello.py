@@ -50,7 +50,7 @@ def respond_to_hello(hello: Hello, certificate: CertificateName | None, us: Loca
     if certificate is None:
         return Refused("untrusted", "a node without a certificate can only join")
     theirs = CertificateName(cluster_id=hello.cluster_id, node_id=hello.node_id)
-    problem = _mismatch(certificate, theirs, us.cluster_id)
+    problem = _explain_name_mismatch(certificate, theirs, us.cluster_id)
     return Refused("untrusted", problem) if problem else welcome
 
 
@@ -62,7 +62,7 @@ def check_welcome(welcome: Welcome, certificate: CertificateName, node_id: str, 
         PeerIncompatible: the peer chose a protocol version that this node does not support.
     """
     theirs = CertificateName(cluster_id=welcome.cluster_id, node_id=welcome.node_id)
-    problem = _mismatch(certificate, theirs, us.cluster_id)
+    problem = _explain_name_mismatch(certificate, theirs, us.cluster_id)
     if not problem and welcome.node_id != node_id:
         problem = f"the node at its address is {welcome.node_id}"
     if problem:
@@ -71,7 +71,7 @@ def check_welcome(welcome: Welcome, certificate: CertificateName, node_id: str, 
         raise PeerIncompatible(node_id, f"it chose protocol version {welcome.version}, which we do not speak")
 
 
-def refusal_error(node_id: str, refused: Refused) -> PeerUnreachable | PeerRefusal:
+def make_refusal_error(node_id: str, refused: Refused) -> PeerUnreachable | PeerRefusal:
     """Convert a peer's rejection of the hello into the matching exception."""
     if refused.code in (DUPLICATE, NAME_IN_USE):
         return (NodeDuplicated if refused.code == DUPLICATE else NameInUse)(node_id, refused.message)
@@ -87,7 +87,7 @@ def refusal_error(node_id: str, refused: Refused) -> PeerUnreachable | PeerRefus
             return PeerUnreachable(node_id, reason)
 
 
-def _mismatch(certificate: CertificateName, said: CertificateName, our_cluster_id: str) -> str:
+def _explain_name_mismatch(certificate: CertificateName, said: CertificateName, our_cluster_id: str) -> str:
     if certificate.cluster_id != our_cluster_id:
         return f"the certificate is of cluster {certificate.cluster_id}, not of {our_cluster_id}"
     if said.cluster_id != our_cluster_id:

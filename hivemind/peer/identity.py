@@ -130,7 +130,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         """The Unix time from which the certificate is valid."""
         return self.certificate.not_valid_before_utc.timestamp()
 
-    def renew_due(self, now_s: float) -> bool:
+    def is_renewal_due(self, now_s: float) -> bool:
         """Return whether two thirds of the certificate's lifetime have passed.
 
         Backdating does not count as lifetime.
@@ -167,7 +167,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         # curves. Debian 12's Python cannot select it, but includes it in its default, so both kinds of nodes agree.
         with suppress(ssl.SSLError):
             context.set_ecdh_curve("X25519")
-        # `Trust.check_peer` checks the dates.
+        # `Trust.check_peer_certificate` checks the dates.
         context.verify_flags |= _NO_CHECK_TIME
         context.load_verify_locations(cadata="\n".join(self.ca_pems))
         # ssl reads keys only from files. This one has mode 0600 and is deleted at once.

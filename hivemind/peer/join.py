@@ -16,11 +16,17 @@ from hivemind.peer.ca import check_issued_by, fingerprint, load_certificate
 from hivemind.peer.client import connect_tcp
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.hello import MAX_VERSION, MIN_VERSION, refusal_error
+from hivemind.peer.hello import MAX_VERSION, MIN_VERSION, make_refusal_error
 from hivemind.peer.messages import IDENTIFY_ONLY, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import certificate_name
-from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID, NONCE_BYTES, Vouch, VouchResponse, is_proof
+from hivemind.peer.shared_secret_auth import (
+    NO_CLUSTER_ID,
+    NONCE_BYTES,
+    ChallengeResponse,
+    MembershipStatement,
+    is_valid_proof,
+)
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake
 from hivemind.peer.tls_stream import HTTP, TlsStream
 from hivemind.peer.token import JoinToken
@@ -54,7 +60,7 @@ async def identify_peer(address: tuple[str, int], *, node_id: str, config: PeerC
     with trio.move_on_after(config.connect_timeout_s):
         connection = await _connect(where, address, config)
         try:
-            welcome = await _greet(connection, where, node_id)
+            welcome = await _send_join_hello(connection, where, node_id)
             certificate = x509.load_der_x509_certificate(connection.peer_certificate_der() or b"")
             await connection.send(Refused(IDENTIFY_ONLY, "this node only checked the peer's identity"))
         except (ConnectionLost, ValueError) as error:
@@ -62,12 +68,12 @@ async def identify_peer(address: tuple[str, int], *, node_id: str, config: PeerC
         finally:
             await connection.aclose()
         return UnverifiedPeer(welcome.node_id, welcome.cluster_id, certificate, address)
-    raise _timeout_error(where, config)
+    raise _make_timeout_error(where, config)
 
 
 async def request_secret_proof(
     address: tuple[str, int], join_secret: str, *, node_id: str, config: PeerConfig | None = None
-) -> tuple[Vouch, JoinToken | None]:
+) -> tuple[MembershipStatement, JoinToken | None]:
     """Challenge the node at `address` to prove that it knows the join secret, without sending the secret.
 
     Return its response and a join token for its CA. The token is None if the node has a different secret.
@@ -81,14 +87,16 @@ async def request_secret_proof(
     with trio.move_on_after(config.connect_timeout_s):
         connection = await _connect(where, address, config)
         try:
-            welcome = await _greet(connection, where, node_id)
+            welcome = await _send_join_hello(connection, where, node_id)
             nonce = secrets.token_bytes(NONCE_BYTES)
             await connection.send(Request(1, "vouch", {"nonce": nonce}))
-            answer = msgspec.convert(_unwrap_response(where, await connection.receive()), VouchResponse)
+            answer = msgspec.convert(_unwrap_response(where, await connection.receive()), ChallengeResponse)
             for pem in welcome.ca_pems[:8]:
                 token = JoinToken(fingerprint(load_certificate(pem)), join_secret)
-                if is_proof(answer.proof, join_secret, nonce=nonce, fingerprint=token.fingerprint, vouch=answer.vouch):
-                    check_seed(connection.peer_certificate_der() or b"", welcome, token, now_s=time.time())
+                if is_valid_proof(
+                    answer.proof, join_secret, nonce=nonce, fingerprint=token.fingerprint, vouch=answer.vouch
+                ):
+                    check_seed_certificate(connection.peer_certificate_der() or b"", welcome, token, now_s=time.time())
                     return answer.vouch, token
             return answer.vouch, None
         except CertificateInvalid as error:
@@ -97,7 +105,7 @@ async def request_secret_proof(
             raise PeerUnreachable(where, str(error)) from error
         finally:
             await connection.aclose()
-    raise _timeout_error(where, config)
+    raise _make_timeout_error(where, config)
 
 
 async def request_join(
@@ -142,7 +150,7 @@ class _JoinAttempt:
         with trio.move_on_after(self._config.connect_timeout_s):
             connection = await _connect(self.where, seed, self._config)
         if connection is None:
-            raise _timeout_error(self.where, self._config)
+            raise _make_timeout_error(self.where, self._config)
         try:
             await self._check_seed(connection, node_id)
             connection.allow(self._config.max_frame_bytes)
@@ -155,11 +163,11 @@ class _JoinAttempt:
             await connection.aclose()
 
     async def _check_seed(self, connection: Connection, node_id: str) -> None:
-        welcome = await _greet(connection, self.where, node_id)
+        welcome = await _send_join_hello(connection, self.where, node_id)
         if welcome.cluster_id == NO_CLUSTER_ID:
             raise PeerUnreachable(self.where, "it belongs to no cluster yet")
         try:
-            check_seed(connection.peer_certificate_der() or b"", welcome, self._token, now_s=time.time())
+            check_seed_certificate(connection.peer_certificate_der() or b"", welcome, self._token, now_s=time.time())
         except CertificateInvalid as error:
             await connection.send(Refused("untrusted", str(error)))
             raise PeerUntrusted(self.where, str(error)) from error
@@ -180,7 +188,7 @@ async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> 
 
     Raises `PeerUnreachable`, or `PeerIncompatible` if the port belongs to an HTTP server.
     """
-    stream = TlsStream(await connect_tcp(where, address), _unverified_context())
+    stream = TlsStream(await connect_tcp(where, address), _make_unverified_context())
     try:
         await handshake(stream)
         if stream.speaks_http:
@@ -198,23 +206,23 @@ async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> 
     return Connection(stream, max_frame_bytes=config.max_stranger_frame_bytes, counters=Counters())
 
 
-async def _greet(connection: Connection, where: str, node_id: str) -> Welcome:
+async def _send_join_hello(connection: Connection, where: str, node_id: str) -> Welcome:
     """Send a join hello and return the welcome. Raises `PeerUnreachable`, `PeerRefusal` or `ConnectionLost`."""
     await connection.send(Hello(MIN_VERSION, MAX_VERSION, node_id, "", "join"))
     match await connection.receive():
         case Welcome() as welcome:
             return welcome
         case Refused() as refused:
-            raise refusal_error(where, refused)
+            raise make_refusal_error(where, refused)
         case _:
             raise PeerUnreachable(where, "it did not respond to our hello")
 
 
-def _timeout_error(where: str, config: PeerConfig) -> PeerUnreachable:
+def _make_timeout_error(where: str, config: PeerConfig) -> PeerUnreachable:
     return PeerUnreachable(where, f"no response to TCP and TLS within {config.connect_timeout_s:g} s")
 
 
-def check_seed(leaf_der: bytes, welcome: Welcome, token: JoinToken, *, now_s: float) -> None:
+def check_seed_certificate(leaf_der: bytes, welcome: Welcome, token: JoinToken, *, now_s: float) -> None:
     """Check that the CA with the token's fingerprint signed the seed's certificate. Raises CertificateInvalid.
 
     The TLS handshake has already proven that the seed has the certificate's key.
@@ -236,10 +244,10 @@ def check_seed(leaf_der: bytes, welcome: Welcome, token: JoinToken, *, now_s: fl
         )
 
 
-def _unverified_context() -> ssl.SSLContext:
+def _make_unverified_context() -> ssl.SSLContext:
     """Return the TLS context of a joining node, which knows no CA yet and so verifies nothing.
 
-    :func:`check_seed` verifies the certificate after the handshake.
+    :func:`check_seed_certificate` verifies the certificate after the handshake.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3

@@ -80,7 +80,7 @@ class Link:
             return False
         frame = self._connection.encode(LinkMessage(body))
         if self._pings_since_message:
-            self._resume()
+            self._restore_short_timeouts()
         if not len(self._outbox) and _send_now(self._connection, self._outbox, frame):
             self._postpone_ping()
             return True
@@ -94,7 +94,7 @@ class Link:
         self._outbox = None
         self._scope.cancel()
 
-    def peer_seen(self) -> None:
+    def on_peer_seen(self) -> None:
         """Skip the reconnect backoff, because the peer has just connected to this node."""
         self._peer_seen.set()
 
@@ -116,7 +116,7 @@ class Link:
         connection = await self._connect(was_up=False)
         while True:
             since_s = trio.current_time()
-            await self._carry(connection)
+            await self._run_connection(connection)
             # A peer that closes each new connection must not cause a busy loop.
             await trio.sleep_until(since_s + self._config.redial_min_s)
             connection = await self._connect(was_up=True)
@@ -129,7 +129,7 @@ class Link:
             try:
                 return await self._dialler.dial(self.node_id, "link")
             except PeerError as error:
-                self._report(str(error))
+                self._log_connect_failure(str(error))
                 if was_up and isinstance(error, PortClosed):
                     was_up = False
                     if self._services.receiver is not None:
@@ -143,7 +143,7 @@ class Link:
                 await self._peer_seen.wait()
                 delay_s = self._config.redial_min_s
 
-    async def _carry(self, connection: Connection) -> None:
+    async def _run_connection(self, connection: Connection) -> None:
         outbox = Outbox(
             max_frames=self._config.link_queue_frames,
             max_bytes=self._config.link_queue_bytes,
@@ -161,7 +161,7 @@ class Link:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._write, connection, outbox, nursery.cancel_scope)
                 nursery.start_soon(self._ping, connection, outbox)
-                reason = await self._watch(connection)
+                reason = await self._wait_for_link_failure(connection)
                 nursery.cancel_scope.cancel()
         finally:
             self._connection = self._outbox = None
@@ -193,7 +193,7 @@ class Link:
         is_unused = self._pings_since_message >= _PINGS_UNTIL_UNUSED
         return self._config.unused_ping_interval_s if is_unused else self._config.ping_interval_s
 
-    def _resume(self) -> None:
+    def _restore_short_timeouts(self) -> None:
         """Switch from the idle timeouts back to the short ones, because a message is being sent."""
         now_s, config = trio.current_time(), self._config
         self._pings_since_message = 0
@@ -207,7 +207,7 @@ class Link:
             self._ping_postponed_s = now_s
             self._ping_timer.deadline = now_s + self._config.ping_interval_s
 
-    async def _watch(self, connection: Connection) -> str:
+    async def _wait_for_link_failure(self, connection: Connection) -> str:
         """Receive the peer's pongs until the link fails, and return the reason. The peer sends pongs for any data."""
         while True:
             heard_s = trio.current_time()
@@ -228,7 +228,7 @@ class Link:
             if self._silence.cancelled_caught:
                 return f"it has been silent for {trio.current_time() - heard_s:.1f} s"
 
-    def _report(self, problem: str) -> None:
+    def _log_connect_failure(self, problem: str) -> None:
         if problem != self._last_problem:
             log.info("link_cannot_connect", peer=self.node_id, reason=problem)
             self._last_problem = problem
@@ -301,11 +301,11 @@ class Links:
             self._ending[node_id] = link
             link.stop()
 
-    def peer_seen(self, node_id: str) -> None:
+    def on_peer_seen(self, node_id: str) -> None:
         """Record that the node has connected to this one, and is therefore reachable."""
         self._services.contact(node_id)
         if node_id in self._links:
-            self._links[node_id].peer_seen()
+            self._links[node_id].on_peer_seen()
 
     def send(self, node_id: str, body: Any) -> bool:
         link = self._links.get(node_id)

@@ -149,7 +149,7 @@ def encode_frame(message: Message, max_frame_bytes: int) -> bytes:
     return pack_frame(payload)
 
 
-def data_head(length: int) -> bytes:
+def make_data_header(length: int) -> bytes:
     """Return the header of a `Data` frame for `length` bytes, so that bulk data can follow it without a copy."""
     return _DATA_HEAD.pack(length + _DATA_HEAD.size - LENGTH_BYTES, b"\x92\x0a\xc6", length)
 
@@ -162,6 +162,6 @@ def decode_payload(payload: bytes | memoryview) -> Message:
         raise FrameError(f"not a message: {error}") from error
 
 
-def plain_copy(body: Any) -> Any:
+def copy_via_msgpack(body: Any) -> Any:
     """Round-trip the body through msgpack, so that a node's calls to itself behave like remote calls."""
     return msgspec.msgpack.decode(_ENCODER.encode(body))

@@ -40,8 +40,8 @@ def certificate_name(certificate: x509.Certificate) -> CertificateName:
         CertificateInvalid: a name is missing, or subject and SAN disagree.
     """
     name = CertificateName(
-        cluster_id=_only(certificate, NameOID.ORGANIZATION_NAME, "O"),
-        node_id=_only(certificate, NameOID.COMMON_NAME, "CN"),
+        cluster_id=_read_single_attribute(certificate, NameOID.ORGANIZATION_NAME, "O"),
+        node_id=_read_single_attribute(certificate, NameOID.COMMON_NAME, "CN"),
     )
     try:
         san = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -52,7 +52,7 @@ def certificate_name(certificate: x509.Certificate) -> CertificateName:
     return name
 
 
-def _only(certificate: x509.Certificate, oid: x509.ObjectIdentifier, label: str) -> str:
+def _read_single_attribute(certificate: x509.Certificate, oid: x509.ObjectIdentifier, label: str) -> str:
     try:
         values = [attribute.value for attribute in certificate.subject.get_attributes_for_oid(oid)]
     except ValueError as error:

@@ -10,7 +10,7 @@ class RemovalNotices:
         self.reason = ""
         self._since_s: float | None = None
 
-    def welcomed(self) -> None:
+    def record_accepted(self) -> None:
         """Record that a member accepted this node."""
         self._since_s = None
 

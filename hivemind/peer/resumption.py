@@ -36,7 +36,7 @@ _Key = tuple[str, bytes]
 """The calling node's id and the call's token."""
 
 
-class _Resumed(msgspec.Struct, frozen=True):
+class _ResumeResponse(msgspec.Struct, frozen=True):
     """The response of `RESUME_SERVICE`.
 
     If there is no result, the request has not arrived within the last `unseen_s` seconds.
@@ -47,7 +47,7 @@ class _Resumed(msgspec.Struct, frozen=True):
     unseen_s: float = 0.0
 
 
-class _Execution(msgspec.Struct):
+class _HandlerRun(msgspec.Struct):
     """One run of a handler. `waiters` counts the connections that are waiting for its result."""
 
     scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
@@ -66,7 +66,7 @@ class ResumableCalls:
         self._config = config
         self._nursery = nursery
         self._awaited: set[bytes] = set()
-        self._executions: dict[_Key, _Execution] = {}
+        self._executions: dict[_Key, _HandlerRun] = {}
         self._ended: deque[tuple[float, _Key]] = deque()
         self._complete_since_s = trio.current_time()
         """The time since which `_executions` is a complete record of the requests that arrived."""
@@ -87,16 +87,16 @@ class ResumableCalls:
         finally:
             self._awaited.remove(call.token)
 
-    async def _resume(self, node_id: str, call: OutgoingCall, began_s: float) -> _Resumed:
+    async def _resume(self, node_id: str, call: OutgoingCall, began_s: float) -> _ResumeResponse:
         reset_s = trio.current_time()
         for _ in range(_MAX_ATTEMPTS):
             try:
                 body = await self._pool.call(node_id, OutgoingCall(RESUME_SERVICE, None, token=call.token))
-                resumed = msgspec.convert(body, _Resumed)
+                resumed = msgspec.convert(body, _ResumeResponse)
                 if resumed.has_result or resumed.unseen_s <= trio.current_time() - began_s:
                     return resumed
                 again = OutgoingCall(call.service, call.request, call.index, token=call.token)
-                return _Resumed(has_result=True, body=await self._pool.call(node_id, again))
+                return _ResumeResponse(has_result=True, body=await self._pool.call(node_id, again))
             except ConnectionReset:
                 reset_s = trio.current_time()
             except PeerUnreachable as error:
@@ -107,7 +107,7 @@ class ResumableCalls:
                     raise
                 break
             await trio.sleep(self._config.redial_min_s)
-        return _Resumed()
+        return _ResumeResponse()
 
     # The callee.
 
@@ -118,20 +118,20 @@ class ResumableCalls:
         key, is_resumed = (peer, request.token), request.service == RESUME_SERVICE
         if (execution := self._executions.get(key)) is None:
             if is_resumed:
-                return _Resumed(unseen_s=trio.current_time() - self._complete_since_s)
-            execution = self._executions[key] = _Execution()
+                return _ResumeResponse(unseen_s=trio.current_time() - self._complete_since_s)
+            execution = self._executions[key] = _HandlerRun()
             self._nursery.start_soon(self._execute, peer, request, execution)
         await self._wait(key, execution)
         if execution.refusal is not None:
             raise PeerRefusal(*execution.refusal)
-        return _Resumed(has_result=True, body=execution.body) if is_resumed else execution.body
+        return _ResumeResponse(has_result=True, body=execution.body) if is_resumed else execution.body
 
     def cancel(self, peer: str, token: bytes) -> None:
         """Cancel the handler of a call that its caller has abandoned."""
         if (execution := self._executions.get((peer, token))) is not None:
             execution.scope.cancel()
 
-    async def _wait(self, key: _Key, execution: _Execution) -> None:
+    async def _wait(self, key: _Key, execution: _HandlerRun) -> None:
         execution.waiters += 1
         execution.scope.deadline = math.inf
         try:
@@ -142,7 +142,7 @@ class ResumableCalls:
                 execution.scope.deadline = trio.current_time() + self._config.resume_s
                 self._nursery.start_soon(self._cancel_unless_awaited, *key, execution)
 
-    async def _cancel_unless_awaited(self, peer: str, token: bytes, execution: _Execution) -> None:
+    async def _cancel_unless_awaited(self, peer: str, token: bytes, execution: _HandlerRun) -> None:
         with trio.move_on_after(self._config.resume_s):
             while not (execution.waiters or execution.ended.is_set()):
                 try:
@@ -156,7 +156,7 @@ class ResumableCalls:
                     execution.scope.cancel()
                 return
 
-    async def _execute(self, peer: str, request: Request, execution: _Execution) -> None:
+    async def _execute(self, peer: str, request: Request, execution: _HandlerRun) -> None:
         with execution.scope:
             try:
                 execution.body = await self._services.call(peer, request.service, request.body, request.index)
@@ -169,15 +169,15 @@ class ResumableCalls:
             self._nursery.start_soon(self._expire_results)
         self._ended.append((trio.current_time(), (peer, request.token)))
         if len(self._ended) > _MAX_RESULTS:
-            self._forget_oldest()
+            self._drop_oldest_result()
 
     async def _expire_results(self) -> None:
         while self._ended:
             before_s = trio.current_time()
             await trio.sleep(self._config.resume_s)
             while self._ended and self._ended[0][0] <= before_s:
-                self._forget_oldest()
+                self._drop_oldest_result()
 
-    def _forget_oldest(self) -> None:
+    def _drop_oldest_result(self) -> None:
         self._complete_since_s, key = self._ended.popleft()
         del self._executions[key]

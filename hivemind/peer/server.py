@@ -10,7 +10,7 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from hivemind.peer.admission import ConnectionLimiter, LogBudget
+from hivemind.peer.admission import ConnectionLimiter, LogRateLimiter
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.dead_peers import DeadPeerDetector
@@ -31,7 +31,7 @@ from hivemind.peer.metrics import Counters
 from hivemind.peer.names import CertificateName
 from hivemind.peer.resumption import ResumableCalls
 from hivemind.peer.services import Services, call_handler
-from hivemind.peer.tls import TlsFailed, TlsRefused, enable_keepalive, handshake, linger
+from hivemind.peer.tls import TlsFailed, TlsRefused, enable_keepalive, half_close_and_drain, handshake
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
@@ -61,7 +61,7 @@ class PeerServer:
         self._peer_seen = peer_seen
         self._lost = lost
         self._admission = ConnectionLimiter(config)
-        self._log_budget = LogBudget()
+        self._log_budget = LogRateLimiter()
         self._links = InboundLinks(services, config)
 
     async def serve(self, listener: trio.SocketListener) -> None:
@@ -75,9 +75,9 @@ class PeerServer:
                     record_problem("peer_accept_failed", str(error))
                     await trio.sleep(self._config.accept_backoff_s)
                 else:
-                    nursery.start_soon(self._admit, stream)
+                    nursery.start_soon(self._handle_connection, stream)
 
-    async def _admit(self, stream: trio.SocketStream) -> None:
+    async def _handle_connection(self, stream: trio.SocketStream) -> None:
         self._counters.accepted += 1
         try:
             address = str(stream.socket.getpeername()[0])
@@ -88,7 +88,7 @@ class PeerServer:
             return
         problem = self._admission.enter(address)
         if problem is not None:
-            self._refused(address, problem)
+            self._record_rejection(address, problem)
             await trio.aclose_forcefully(stream)
             return
         client = _Client(address)
@@ -99,7 +99,7 @@ class PeerServer:
             if client.node_id:
                 log.info("peer_connection_lost", peer=client.node_id, address=address, reason=str(error))
             else:
-                self._refused(address, str(error))
+                self._record_rejection(address, str(error))
         except Exception as error:
             # A bug in serving one connection must not end the listener and all the others.
             log.error("peer_connection_failed", address=address, peer=client.node_id, exc_info=error)
@@ -117,7 +117,7 @@ class PeerServer:
                 await handshake(stream)
             except (TlsRefused, TlsFailed) as error:
                 self._counters.handshakes_failed += 1
-                self._refused(client.address, str(error))
+                self._record_rejection(client.address, str(error))
                 return
         if scope.cancelled_caught:
             self._counters.handshakes_failed += 1
@@ -129,28 +129,28 @@ class PeerServer:
             raise ConnectionLost("no hello in time")
         if not isinstance(hello, Hello):
             raise ConnectionLost("it sent no hello")
-        await self._welcome(connection, hello, client)
+        await self._handle_hello(connection, hello, client)
 
-    async def _welcome(self, connection: Connection, hello: Hello, client: _Client) -> None:
+    async def _handle_hello(self, connection: Connection, hello: Hello, client: _Client) -> None:
         answer = self._answer(connection, hello, client.address)
         check = self._services.check_claim
         if isinstance(answer, Welcome) and hello.kind != "join" and hello.claim is not None and check is not None:
             answer = await check(hello.node_id, hello.claim, client.address) or answer
         if isinstance(answer, Refused):
-            self._refused(client.address, answer.message, peer=hello.node_id)
+            self._record_rejection(client.address, answer.message, peer=hello.node_id)
             with trio.move_on_after(1):
                 await connection.send(answer)
                 # Without the confirmation, the hello may be from a daemon that has since been restarted.
                 if answer.code == DUPLICATE and await connection.receive() == answer:
                     self._services.duplicate_found(hello.node_id, answer.message)
-                await linger(connection.stream.transport_stream)
+                await half_close_and_drain(connection.stream.transport_stream)
             return
         if hello.kind == "join":
             # A joining node stays unauthenticated, so it keeps a deadline, the small frame limit and the handshake
             # limits.
             with trio.move_on_after(self._config.join_timeout_s):
                 await connection.send(answer)
-                await self._join(connection, client.address)
+                await self._serve_unauthenticated_call(connection, client.address)
             return
         client.node_id = hello.node_id
         self._admission.known(client.address)
@@ -171,7 +171,7 @@ class PeerServer:
         certificate: CertificateName | None = None
         der = connection.peer_certificate_der()
         try:
-            certificate = self._trust.check_peer(der) if der else None
+            certificate = self._trust.check_peer_certificate(der) if der else None
         except CertificateInvalid as error:
             return Refused("untrusted", str(error))
         answer = respond_to_hello(hello, certificate, self._trust.us)
@@ -192,7 +192,7 @@ class PeerServer:
             return Welcome(answer.version, answer.node_id, answer.cluster_id, self._trust.identity.ca_pems)
         return answer
 
-    async def _join(self, connection: Connection, address: str) -> None:
+    async def _serve_unauthenticated_call(self, connection: Connection, address: str) -> None:
         message = await connection.receive()
         match message:
             case Request(call_id, service, body) if (
@@ -201,19 +201,19 @@ class PeerServer:
                 try:
                     reply: Response | Failure = Response(call_id, await call_handler(handler, address, service, body))
                 except PeerRefusal as refusal:
-                    self._refused(address, f"{service} rejected: {refusal.message}")
+                    self._record_rejection(address, f"{service} rejected: {refusal.message}")
                     reply = Failure(call_id, refusal.code, refusal.message)
                 connection.allow(self._config.max_frame_bytes)
                 await connection.send(reply)
-                await linger(connection.stream.transport_stream)
+                await half_close_and_drain(connection.stream.transport_stream)
             case Refused(code, _) if code == IDENTIFY_ONLY:
                 return
             case Refused(_, text):
-                self._refused(address, f"the joiner refused us: {text}")
+                self._record_rejection(address, f"the joiner refused us: {text}")
             case _:
                 raise ConnectionLost("no join request came")
 
-    def _refused(self, address: str, reason: str, *, peer: str = "") -> None:
+    def _record_rejection(self, address: str, reason: str, *, peer: str = "") -> None:
         self._counters.refused += 1
         if self._log_budget.take(trio.current_time()):
             suppressed, self._log_budget.suppressed = self._log_budget.suppressed, 0

@@ -92,10 +92,10 @@ class Services:
             raise
         except PeerUnreachable as error:
             if error.node_id != peer:
-                raise _internal(peer, service, error) from error
+                raise _log_internal_error(peer, service, error) from error
             log.debug("peer_stream_left", peer=peer, service=service, reason=error.reason)
         except Exception as error:
-            raise _internal(peer, service, error) from error
+            raise _log_internal_error(peer, service, error) from error
 
 
 async def call_handler(handler: CallHandler, peer: str, service: str, body: Any) -> Any:
@@ -105,13 +105,13 @@ async def call_handler(handler: CallHandler, peer: str, service: str, body: Any)
     except PeerRefusal:
         raise
     except Exception as error:
-        raise _internal(peer, service, error) from error
+        raise _log_internal_error(peer, service, error) from error
 
 
 def unknown_service(service: str) -> PeerRefusal:
     return PeerRefusal("unknown_service", f"there is no service {service}")
 
 
-def _internal(peer: str, service: str, error: Exception) -> PeerRefusal:
+def _log_internal_error(peer: str, service: str, error: Exception) -> PeerRefusal:
     log.error("peer_handler_failed", peer=peer, service=service, exc_info=error)
     return PeerRefusal("internal", f"{service} failed with {type(error).__name__}; see its node's log for details")

@@ -33,7 +33,7 @@ _SALT = b"hivemind join secret 1"
 _LABEL = "hivemind vouch 1"
 
 
-class Vouch(Struct, frozen=True):
+class MembershipStatement(Struct, frozen=True):
     """A node's statement about its cluster membership, which the HMAC authenticates.
 
     Attributes:
@@ -54,26 +54,28 @@ def derive_join_secret(shared_secret: str) -> str:
     return key.hex()
 
 
-def proof(join_secret: str, *, nonce: bytes, fingerprint: str, vouch: Vouch) -> bytes:
+def proof(join_secret: str, *, nonce: bytes, fingerprint: str, vouch: MembershipStatement) -> bytes:
     """Compute the HMAC over a response. `fingerprint` identifies the responding node's CA."""
     text = msgspec.msgpack.encode((_LABEL, nonce, fingerprint, vouch.member, vouch.instance, vouch.seeds))
     return hmac.digest(join_secret.encode(), text, "sha256")
 
 
-def is_proof(given: bytes, join_secret: str, *, nonce: bytes, fingerprint: str, vouch: Vouch) -> bool:
+def is_valid_proof(
+    given: bytes, join_secret: str, *, nonce: bytes, fingerprint: str, vouch: MembershipStatement
+) -> bool:
     return hmac.compare_digest(given, proof(join_secret, nonce=nonce, fingerprint=fingerprint, vouch=vouch))
 
 
-class VouchRequest(Struct, frozen=True):
+class ChallengeRequest(Struct, frozen=True):
     nonce: bytes
 
 
-class VouchResponse(Struct, frozen=True):
-    vouch: Vouch
+class ChallengeResponse(Struct, frozen=True):
+    vouch: MembershipStatement
     proof: bytes
 
 
-def respond_to_challenge(request: Any, vouch: Vouch, token: JoinToken) -> dict[str, Any]:
+def respond_to_challenge(request: Any, vouch: MembershipStatement, token: JoinToken) -> dict[str, Any]:
     """Return the authenticated response to a peer's challenge.
 
     This node's certificate must have been issued by the token's CA.
@@ -82,12 +84,12 @@ def respond_to_challenge(request: Any, vouch: Vouch, token: JoinToken) -> dict[s
         PeerRefusal: the request is malformed.
     """
     try:
-        nonce = msgspec.convert(request, VouchRequest).nonce
+        nonce = msgspec.convert(request, ChallengeRequest).nonce
     except msgspec.ValidationError as error:
         raise PeerRefusal("invalid", f"invalid request: {error}") from error
     if len(nonce) != NONCE_BYTES:
         raise PeerRefusal("invalid", f"the nonce has {len(nonce)} bytes: expected {NONCE_BYTES}")
-    answer = VouchResponse(vouch, proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch))
+    answer = ChallengeResponse(vouch, proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch))
     plain = msgspec.to_builtins(answer, builtin_types=(bytes,))
     assert isinstance(plain, dict)
     return plain

@@ -57,7 +57,7 @@ class PeerStream:
             try:
                 yield from self._duplex.sending(view[start : start + self._chunk_bytes])
             except ConnectionLost as error:
-                raise self._unreachable(error) from error
+                raise self._to_unreachable_error(error) from error
 
     async def receive(self) -> bytes:
         """Return the next bytes, or b"" once the peer has finished sending.
@@ -69,7 +69,7 @@ class PeerStream:
         if self._got_eof:
             await trio.lowlevel.checkpoint()
         while not self._got_eof:
-            if data := self._data_of(await self._receive()):
+            if data := self._extract_data(await self._receive()):
                 return data
         return b""
 
@@ -82,12 +82,12 @@ class PeerStream:
             try:
                 message = yield from self._duplex.receiving()
             except ConnectionLost as error:
-                raise self._unreachable(error) from error
-            if data := self._data_of(message):
+                raise self._to_unreachable_error(error) from error
+            if data := self._extract_data(message):
                 return data
         return b""
 
-    def _data_of(self, message: Message | None) -> bytes:
+    def _extract_data(self, message: Message | None) -> bytes:
         """Return a message's bytes, or b"" for an empty message or EOF. Raises `PeerUnreachable` or `PeerRefusal`."""
         match message:
             case Data(data):
@@ -145,15 +145,15 @@ class PeerStream:
         try:
             await self._duplex.send(message)
         except ConnectionLost as error:
-            raise self._unreachable(error) from error
+            raise self._to_unreachable_error(error) from error
 
     async def _receive(self) -> Message | None:
         try:
             return await self._duplex.receive()
         except ConnectionLost as error:
-            raise self._unreachable(error) from error
+            raise self._to_unreachable_error(error) from error
 
-    def _unreachable(self, error: ConnectionLost) -> PeerUnreachable:
+    def _to_unreachable_error(self, error: ConnectionLost) -> PeerUnreachable:
         return PeerUnreachable(self.node_id, str(error), ambiguous=True)
 
 

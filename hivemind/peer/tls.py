@@ -45,11 +45,11 @@ async def handshake(stream: TlsStream) -> None:
     try:
         await stream.do_handshake()
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-        await _close_gently(stream.transport_stream)
-        raise explain(error) from error
+        await _drain_before_close(stream.transport_stream)
+        raise convert_tls_error(error) from error
 
 
-def explain(error: BaseException) -> TlsRefused | TlsFailed:
+def convert_tls_error(error: BaseException) -> TlsRefused | TlsFailed:
     """Convert the error of a broken TLS stream into an exception with a readable reason."""
     cause = error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
@@ -71,19 +71,19 @@ def enable_keepalive(stream: trio.SocketStream) -> None:
             stream.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
-async def _close_gently(stream: trio.SocketStream) -> None:
+async def _drain_before_close(stream: trio.SocketStream) -> None:
     """Drain some input before the stream is closed.
 
     Closing with unread input would reset the connection, and the peer could miss the TLS alert.
     """
     with trio.move_on_after(_ALERT_LINGER_S):
         try:
-            await linger(stream)
+            await half_close_and_drain(stream)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return
 
 
-async def linger(stream: trio.SocketStream) -> None:
+async def half_close_and_drain(stream: trio.SocketStream) -> None:
     """Half-close the stream, and discard a limited amount of input until the other side closes too."""
     await stream.send_eof()
     left = _LINGER_BYTES

@@ -13,7 +13,7 @@ import ssl
 
 import trio
 
-from runtime.network.bulk import Bytes, Steps, Wait, in_event_loop
+from runtime.network.bulk import Bytes, SocketWait, Steps, transfer_in_event_loop
 from runtime.network.read_coalescing import wait_for_bytes
 
 _READ_BYTES = 64 * 1024
@@ -98,7 +98,7 @@ class TlsStream(trio.abc.AsyncResource):
 
     async def send_all(self, data: bytes | bytearray) -> None:
         """Send all of `data`, waiting in the event loop whenever the socket is full."""
-        await in_event_loop(self.sending(data))
+        await transfer_in_event_loop(self.sending(data))
 
     def sending(self, data: Bytes, head: bytes = b"") -> Steps[None]:
         """Return a generator of I/O steps that sends `head` and `data` after all earlier data.
@@ -112,17 +112,17 @@ class TlsStream(trio.abc.AsyncResource):
             while len(rest) > _CACHED_BYTES:
                 self._encrypt(rest[:_CACHED_BYTES])
                 rest = rest[_CACHED_BYTES:]
-                yield from self._flushing()
+                yield from self._flush_steps()
         finally:
             # Encrypt the rest even when cancelled, so that the next message follows a complete one.
             self._encrypt(rest)
-        yield from self._flushing()
+        yield from self._flush_steps()
 
-    def _flushing(self) -> Steps[None]:
+    def _flush_steps(self) -> Steps[None]:
         while self._unsent:
             self._write()
             if self._unsent:
-                yield Wait(self._socket, writable=True)
+                yield SocketWait(self._socket, writable=True)
 
     async def receive_some(self, expected_bytes: int = 1) -> bytes:
         """Return the next decrypted data, or b"" at the end of the stream.
@@ -147,13 +147,13 @@ class TlsStream(trio.abc.AsyncResource):
         """
         while not (data := self._decrypt()) and not self._ended:
             wanted_bytes = min(max(1, expected_bytes - _RECORD_BYTES), _AT_ONCE_BYTES)
-            yield Wait(self._socket, wanted_bytes=wanted_bytes, gather_s=_GATHER_S)
+            yield SocketWait(self._socket, wanted_bytes=wanted_bytes, gather_s=_GATHER_S)
             try:
                 self._feed(os.read(self._socket.fileno(), max(_READ_BYTES, wanted_bytes)))
             except BlockingIOError:
                 continue
             except OSError as error:
-                raise self._broken(error) from error
+                raise self._to_stream_error(error) from error
         return data
 
     async def aclose(self) -> None:
@@ -208,7 +208,7 @@ class TlsStream(trio.abc.AsyncResource):
             except BlockingIOError:
                 continue
             except OSError as error:
-                raise self._broken(error) from error
+                raise self._to_stream_error(error) from error
 
     def _write(self) -> None:
         """Write as much unsent data as fits into the kernel's buffer."""
@@ -217,7 +217,7 @@ class TlsStream(trio.abc.AsyncResource):
         except BlockingIOError:
             pass
         except OSError as error:
-            raise self._broken(error) from error
+            raise self._to_stream_error(error) from error
 
     async def _flush(self) -> None:
         self._unsent += self._outgoing.read()
@@ -227,7 +227,7 @@ class TlsStream(trio.abc.AsyncResource):
             await trio.lowlevel.wait_writable(self._socket)
             self._write()
 
-    def _broken(self, error: OSError) -> Exception:
+    def _to_stream_error(self, error: OSError) -> Exception:
         if self._socket.fileno() < 0:
             return trio.ClosedResourceError("this stream was closed")
         return trio.BrokenResourceError(str(error))

@@ -27,7 +27,7 @@ class Trust:
             raise PeerUntrusted(identity.node_id, "this identity belongs to another node or cluster")
         self._set(identity)
 
-    def check_peer(self, der: bytes) -> CertificateName:
+    def check_peer_certificate(self, der: bytes) -> CertificateName:
         """Check the validity period of a peer's certificate, and return the names in it.
 
         TLS has already verified the signature. The dates are checked here, against cluster time, because TLS would use
@@ -43,9 +43,9 @@ class Trust:
         name, time_s = certificate_name(leaf), now_s()
         if time_s > leaf.not_valid_after_utc.timestamp():
             raise CertificateInvalid(f"the certificate of {name.node_id} has expired: it must join again with a token")
-        if not _is_valid(leaf, time_s):
+        if not _is_within_validity(leaf, time_s):
             raise CertificateInvalid(f"the certificate of {name.node_id} is not yet valid: check the clocks")
-        if any(not _is_valid(ca, time_s) and _has_issued(ca, leaf) for ca in self._cas):
+        if any(not _is_within_validity(ca, time_s) and _has_issued(ca, leaf) for ca in self._cas):
             raise CertificateInvalid(f"the CA of {name.node_id} has expired or is not yet valid: check the clocks")
         return name
 
@@ -58,7 +58,7 @@ class Trust:
         self._cas = [load_certificate(pem) for pem in identity.ca_pems]
 
 
-def _is_valid(certificate: x509.Certificate, time_s: float) -> bool:
+def _is_within_validity(certificate: x509.Certificate, time_s: float) -> bool:
     return certificate.not_valid_before_utc.timestamp() <= time_s <= certificate.not_valid_after_utc.timestamp()
 
 

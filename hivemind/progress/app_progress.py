@@ -15,10 +15,10 @@ from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS, Find
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.progress.connection import OutputConnection
-from hivemind.progress.diagnosis import SERVING_HEALTH, explain, has_finding, is_failing
+from hivemind.progress.diagnosis import SERVING_HEALTH, has_finding, is_failing, print_app_diagnosis
 from hivemind.progress.polling import Undecided, poll_on_events
 from hivemind.progress.rollout_progress import is_rolling_back, wait_for_rollback, wait_for_rollout
-from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.progress import ProgressBar, show_bar
 from hivemind.terminal.remarks import ExitCode, explain_interrupt, warn
 
 _MIN_UPTIME_S, _MIN_UPTIME_AFTER_RESTART_S = 3.0, 10.0
@@ -53,7 +53,7 @@ class _ReplicaCheck(Struct, frozen=True):
     warnings: tuple[str, ...] = ()
 
 
-class _CrashWatch:
+class _CrashLoopDetector:
     """Detects crash loops by counting container restarts during one wait.
 
     Earlier restarts are ignored, because their cause may be gone.
@@ -67,7 +67,7 @@ class _CrashWatch:
         """Record the container's restart count, and return whether it is in a crash loop."""
         if not container.get("started_at"):
             return False
-        (key, count), now_s = _get_run_key(container), trio.current_time()
+        (key, count), now_s = _get_id_and_restart_count(container), trio.current_time()
         first_count, since_s = self._first.setdefault(key, (count, now_s))
         if container["status"] != "failed" and not has_finding(container, FindingKind.CRASH_LOOP):
             return False
@@ -97,11 +97,13 @@ def wait_for_replicas(
         f"{name} is still starting: `hivemind wait {full}` resumes waiting, `hivemind stop {full}` stops it"
     ):
         with show_bar(f"{name}: starting") as progress:
-            result = connection.run(lambda client: _wait(client, name, timeout_s, progress, is_deploy=is_deploy))
+            result = connection.run(
+                lambda client: _poll_replicas(client, name, timeout_s, progress, is_deploy=is_deploy)
+            )
         if result.problem is not None and not result.rollout:
             outcome = "fails" if result.is_final else f"is not ready after {timeout_s:g} s"
             click.echo(f"hivemind: {name} {outcome}: {result.problem}", err=True)
-            explain(connection, result.culprit or name)
+            print_app_diagnosis(connection, result.culprit or name)
             raise (SystemExit if result.is_final else Undecided)(ExitCode.GENERAL)
     for text in result.warnings if connection.output == "table" else ():
         warn(text)
@@ -121,9 +123,11 @@ def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
     return [f"{app['name']} has exited with code 0, so nothing serves {', '.join(app['domains'])}; see `{logs}`"]
 
 
-async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _ReplicaCheck:
+async def _poll_replicas(
+    client: Client, name: str, timeout_s: float, progress: ProgressBar, *, is_deploy: bool
+) -> _ReplicaCheck:
     result = _ReplicaCheck("no response yet")
-    look_once = partial(_check_replicas, client, name, progress, _CrashWatch(), is_deploy=is_deploy)
+    look_once = partial(_check_replicas, client, name, progress, _CrashLoopDetector(), is_deploy=is_deploy)
 
     async def look() -> bool:
         nonlocal result
@@ -138,7 +142,13 @@ async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, i
 
 
 async def _check_replicas(
-    client: Client, name: str, progress: Bar, crashes: _CrashWatch, *, is_deploy: bool, proven: Running = frozenset()
+    client: Client,
+    name: str,
+    progress: ProgressBar,
+    crashes: _CrashLoopDetector,
+    *,
+    is_deploy: bool,
+    proven: Running = frozenset(),
 ) -> _ReplicaCheck:
     """Check the app's replicas once.
 
@@ -163,7 +173,11 @@ async def _check_replicas(
             problem, is_final=True, culprit=culprit if "/" in culprit else f"{app['namespace']}/{culprit}"
         )
     watch_s = app.get("deploy_watch_s", 0.0) if is_deploy else 0.0
-    left = {c["id"]: _compute_remaining_uptime_s(app, c, watch_s) for c in ready if _get_run_key(c) not in proven}
+    left = {
+        c["id"]: _compute_remaining_uptime_s(app, c, watch_s)
+        for c in ready
+        if _get_id_and_restart_count(c) not in proven
+    }
     unproven = {key: left_s for key, left_s in left.items() if left_s > 0}
     unplaced = app.get("mode") == "global" and not wanted and app["status"] != "scaled_down"
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
@@ -179,7 +193,7 @@ async def _check_replicas(
         problem=f"{up} of {wanted} replicas are ready" + (f" ({'; '.join(messages)})" if messages else ""),
         is_final=lost,
         look_again_s=max(unproven.values()) if is_complete and not lost else 0.0,
-        running=frozenset(map(_get_run_key, ready)),
+        running=frozenset(map(_get_id_and_restart_count, ready)),
     )
 
 
@@ -188,7 +202,7 @@ def _is_ready(container: dict[str, Any]) -> bool:
     return serves and not has_finding(container, FindingKind.CRASH_LOOP)
 
 
-def _get_run_key(container: dict[str, Any]) -> tuple[str, int]:
+def _get_id_and_restart_count(container: dict[str, Any]) -> tuple[str, int]:
     return container["id"], _count_restarts(container)
 
 

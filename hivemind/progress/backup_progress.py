@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from hivemind.client import ApiError, Client
 from hivemind.client.address import path_part
 from hivemind.progress.polling import poll_until
-from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.progress import ProgressBar, show_bar
 
 
 async def wait_for_backups(
@@ -23,7 +23,7 @@ async def wait_for_backups(
     with show_bar("Backing up") as bar:
         for at, (stack, number) in enumerate(numbers.items(), 1):
             title = f"Backing up {stack}" + (f" ({at} of {len(numbers)})" if len(numbers) > 1 else "")
-            if (result := await _wait_for_stack(client, stack, number, bar, title)) is None:
+            if (result := await _wait_for_stack_backup(client, stack, number, bar, title)) is None:
                 errors.append(f"the backup of {stack} was cancelled, because the stack or the policy has changed")
                 continue
             results.append({"stack": stack, **result})
@@ -31,12 +31,14 @@ async def wait_for_backups(
                 errors.append(f"the backup of {stack} failed: {result['message']}")
         if with_state:
             bar.update(0, 100, "Backing up the cluster state", has_counts=True)
-            if error := await _wait_for_state(client):
+            if error := await _wait_for_state_backup(client):
                 errors.append(f"the backup of the cluster state failed: {error}")
     return results, errors
 
 
-async def _wait_for_stack(client: Client, stack: str, number: int, bar: Bar, title: str) -> dict[str, Any] | None:
+async def _wait_for_stack_backup(
+    client: Client, stack: str, number: int, bar: ProgressBar, title: str
+) -> dict[str, Any] | None:
     result: dict[str, Any] | None = None
 
     async def look() -> bool:
@@ -55,14 +57,14 @@ async def _wait_for_stack(client: Client, stack: str, number: int, bar: Bar, tit
         percent = 100 * done // max(total, 1)
         bar.update(percent, 100, f"{title}: waiting, {item['message']}" if item["message"] else title, has_counts=True)
         if total:
-            bar.move(percent, 100, f"{title}: {size_text(done)} of {size_text(total)}")
+            bar.move(percent, 100, f"{title}: {format_size(done)} of {format_size(total)}")
         return False
 
     await poll_until(look)
     return result
 
 
-async def _wait_for_state(client: Client) -> str:
+async def _wait_for_state_backup(client: Client) -> str:
     policy: dict[str, Any] = {}
 
     async def look() -> bool:

@@ -66,9 +66,9 @@ def wait_for_app_change(connection: OutputConnection, change: dict[str, Any], ti
     elif change["kind"] == "app" and change["change"] != "delete":
         wait_for_replicas(connection, change["name"], timeout_s, accepts_rollback=True, is_deploy=True)
         if change["change"] == "create":
-            warn_of_new_app(connection, change["name"])
+            print_new_app_warnings(connection, change["name"])
 
 
-def warn_of_new_app(connection: OutputConnection, name: str) -> None:
+def print_new_app_warnings(connection: OutputConnection, name: str) -> None:
     """Print the warnings of an app that has just started. Only then are the volumes of its image known."""
     print_warnings(connection.output, connection.ask(lambda client: client.get(f"/apps/{path_part(name)}")))

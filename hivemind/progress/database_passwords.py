@@ -12,7 +12,7 @@ from hivemind.progress.connection import OutputConnection
 from hivemind.progress.polling import poll_until
 
 
-def wait_for_password(connection: OutputConnection, name: str, timeout_s: float) -> None:
+def wait_for_password_rollout(connection: OutputConnection, name: str, timeout_s: float) -> None:
     """Wait until all apps have the new password of the database `name`.
 
     Raises click.ClickException if an app cannot get it, or if there is no progress for `timeout_s`.

@@ -23,7 +23,7 @@ def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeou
     return message
 
 
-def undo_deployment(connection: OutputConnection, deployment_id: str) -> None:
+def roll_back_deployment(connection: OutputConnection, deployment_id: str) -> None:
     """Roll back a deployment unless it has ended, and wait for the rollback to finish.
 
     The wait is needed because the app accepts no changes until then.

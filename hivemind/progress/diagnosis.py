@@ -40,7 +40,7 @@ _ALERT_STEPS = {
 """The suggested next step for each alert kind whose stored message may not include one."""
 
 
-def _format_app(app: str, namespace: str | None) -> str:
+def _format_app_argument(app: str, namespace: str | None) -> str:
     """Format an app's name, with its namespace if needed, for use in a suggested command."""
     return app if namespace in (None, "default") or "/" in app else f"{app} -n {namespace}"
 
@@ -64,7 +64,7 @@ def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
     return any(finding.kind in kinds for finding in read_findings(container.get("message", "")))
 
 
-def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+def list_failing_app_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
     """Yield one line, with a suggested next step, for each app that has a failing container."""
     seen = set()
     for container in containers:
@@ -72,7 +72,7 @@ def list_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
         key = app, container.get("namespace")
         if app and key not in seen and container["status"] != "completed" and is_failing(container):
             seen.add(key)
-            step = suggest_next_step(_format_app(app, container.get("namespace")), str(reason))
+            step = suggest_next_step(_format_app_argument(app, container.get("namespace")), str(reason))
             yield f"{app}: {reason}; {step}" if step else f"{app}: {reason}"
 
 
@@ -81,7 +81,7 @@ def describe_alert(alert: Mapping[str, Any]) -> str:
     message, kind = str(alert["message"]), alert.get("kind")
     if ADVICE in message:
         return message
-    subject = _format_app((alert.get("subject") or "").rpartition("/")[2], alert.get("namespace"))
+    subject = _format_app_argument((alert.get("subject") or "").rpartition("/")[2], alert.get("namespace"))
     if kind in ("app-failing", "rollout-failed"):
         return f"{message}; {suggest_next_step(subject, message)}"
     if kind in _ALERT_STEPS:
@@ -89,7 +89,7 @@ def describe_alert(alert: Mapping[str, Any]) -> str:
     return message
 
 
-def explain(connection: Connection, app: str) -> None:
+def print_app_diagnosis(connection: Connection, app: str) -> None:
     """Print to standard error why the app's containers are not serving. Print nothing if all are."""
     for text in connection.ask(lambda client: explain_containers(client, app)):
         click.echo(text, err=True)
@@ -100,14 +100,14 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
     from hivemind.client import ClientError
 
     details = await client.get(f"/apps/{path_part(app)}")
-    containers, argument = details["containers"], _format_app(app, details.get("namespace", client.namespace))
+    containers, argument = details["containers"], _format_app_argument(app, details.get("namespace", client.namespace))
     texts = []
     staying = [each for each in containers if each["status"] not in _STOPPING_STATUSES]
     troubled = [each for each in staying if each.get("health") not in SERVING_HEALTH or is_failing(each)]
     for container in troubled[:_MAX_EXPLAINED_CONTAINERS]:
         try:
-            reason = container["message"] or await _fetch_failed_check(client, container["id"])
-            output = await _fetch_last_lines(client, container["id"]) if container["node_id"] else ""
+            reason = container["message"] or await _fetch_health_check_error(client, container["id"])
+            output = await _fetch_last_log_lines(client, container["id"]) if container["node_id"] else ""
         except ClientError as error:
             # The container's node may be lost, in which case that is the reason.
             reason, output = container["message"] or str(error), ""
@@ -120,14 +120,14 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
     return texts
 
 
-async def _fetch_failed_check(client: AsyncRequests, container_id: str) -> str:
+async def _fetch_health_check_error(client: AsyncRequests, container_id: str) -> str:
     """Return the error of the container's last health check, or "" if it passed."""
     report = await client.get(f"/health/container/{path_part(container_id)}")
     message = next((check["message"] for check in report["health_history"]), "")
     return f"the health check fails: {message}" if message else ""
 
 
-async def _fetch_last_lines(client: AsyncRequests, container_id: str) -> str:
+async def _fetch_last_log_lines(client: AsyncRequests, container_id: str) -> str:
     from hivemind.client import ApiError
 
     try:

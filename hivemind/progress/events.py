@@ -7,7 +7,7 @@ from typing import assert_never
 import click
 
 from hivemind.deploying.events import BuildStarted, CloneStarted, DeployWarning, Event, Notice, OutputLine
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 
 
 def print_event(event: Event) -> None:
@@ -16,7 +16,7 @@ def print_event(event: Event) -> None:
         case DeployWarning():
             warn(event.text)
         case Notice():
-            print_remark(event.text)
+            print_note(event.text)
         case CloneStarted():
             click.echo(f"cloning {event.url}", err=True)
         case BuildStarted():

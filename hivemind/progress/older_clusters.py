@@ -15,14 +15,14 @@ from msgspec import Struct
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.submission import Submission
+from hivemind.deploying.submission import SubmittedDeploy
 from hivemind.progress.changes import wait_for_app_change
 from hivemind.progress.connection import OutputConnection
-from hivemind.progress.deployment_progress import undo_deployment
+from hivemind.progress.deployment_progress import roll_back_deployment
 from hivemind.progress.polling import Undecided
 from hivemind.progress.rollout_progress import wait_for_rollout
-from hivemind.progress.run_progress import wait_for_newest
-from hivemind.terminal.remarks import ExitCode, print_remark, warn
+from hivemind.progress.run_progress import wait_for_newest_run
+from hivemind.terminal.remarks import ExitCode, print_note, warn
 
 _UNATTENDED_TIMEOUT_S = 600.0
 """How long replicas may take to start in a deploy triggered by a Git push.
@@ -47,7 +47,7 @@ class StagedDeploy(Struct, frozen=True):
     """
 
     connection: OutputConnection
-    submission: Submission
+    submission: SubmittedDeploy
     timeout_s: float | None
 
     def finish(self) -> None:
@@ -69,7 +69,7 @@ class StagedDeploy(Struct, frozen=True):
                 self._wait([each for each in last["objects"] if each["change"] != "none"])
         except (_Failed, Undecided) as failure:
             if not (isinstance(failure, _Failed) and self._roll_back(failure.names)) and deferred:
-                print_remark(
+                print_note(
                     f"note: the deletion of services, or the move of ports and domains, is still pending for"
                     f" {', '.join(deferred)}. Deploy again to finish, or run `hivemind stack rollback"
                     f" {self.submission.stack}`."
@@ -103,7 +103,7 @@ class StagedDeploy(Struct, frozen=True):
         job = self.connection.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))
         if job["schedule"] is None and job["last_run_id"] is not None:
             try:
-                wait_for_newest(self.connection, name, math.inf)
+                wait_for_newest_run(self.connection, name, math.inf)
             except click.ClickException as error:
                 raise _Failed({name: f"job {name}: {error.format_message()}"}) from None
 
@@ -111,7 +111,7 @@ class StagedDeploy(Struct, frozen=True):
         """Roll back an app's unfinished rollout, and return why the app failed."""
         if not deployment_id:
             return f"{app} does not become healthy"
-        undo_deployment(self.connection, deployment_id)
+        roll_back_deployment(self.connection, deployment_id)
         status = self.connection.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))
         if status["status"] == "completed":
             return f"{app} does not stay healthy after its update"
@@ -131,7 +131,7 @@ class StagedDeploy(Struct, frozen=True):
             response = self.connection.ask(lambda client: client.post(f"/stacks/{path_part(stack)}/revert", body))
             if not response["objects"] and not response["warnings"]:
                 return False
-            for text in [*response["warnings"], *self.submission.list_kept_edits()]:
+            for text in [*response["warnings"], *self.submission.list_irreversible_edits()]:
                 warn(text)
             self._wait(response["objects"])
         except (ApiError, _Failed) as error:

@@ -11,7 +11,7 @@ import trio
 from hivemind.client import ApiError, Client, ClientError
 from hivemind.client.answers import RETRYABLE
 from hivemind.client.continuity import OUTAGE_S
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _MAX_PAUSE_S = 3.0
 _POLL_INTERVAL_S = 0.7
@@ -44,7 +44,7 @@ async def poll_until(look: Callable[[], Awaitable[bool]], timeout_s: float = mat
                 if error.status not in RETRYABLE or trio.current_time() + error.after_s - answered_s >= OUTAGE_S:
                     raise
                 if problem is None:
-                    print_remark(f"waiting: {error}")
+                    print_note(f"waiting: {error}")
                 problem = error
             await trio.sleep(_POLL_INTERVAL_S if problem is None else max(_POLL_INTERVAL_S, problem.after_s))
     if problem is not None:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _IN_PROGRESS_STATUSES = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
 
 
-def follow(connection: OutputConnection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
+def wait_for_release_hooks(connection: OutputConnection, name: str, *, exits: bool = True) -> dict[str, Any] | None:
     """Wait until a release's hooks have finished, and return the release, or None if it was deleted.
 
     With `exits`, exit with status 1 if the change failed. There is no timeout here, because the node that executes the

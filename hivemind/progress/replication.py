@@ -11,7 +11,7 @@ from hivemind.client import ApiError, Client
 from hivemind.client.address import path_part
 from hivemind.progress.connection import OutputConnection
 from hivemind.progress.polling import poll_until
-from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import explain_interrupt, print_note, warn
 
 STEP_TIMEOUT_S = 120.0
 """The timeout for steps whose duration is independent of data size.
@@ -42,13 +42,13 @@ def wait_for_replication(connection: OutputConnection, volumes: Collection[str])
 async def _wait(client: Client, volumes: Collection[str]) -> None:
     for name in volumes:
         try:
-            await poll_until(_VolumeWait(client, name).check_once)
+            await poll_until(_VolumeProgressPoller(client, name).check_once)
         except ApiError as error:
             # Only warn: the change itself succeeded, and the user may lack permission to read volumes.
             warn(f"the replication of volume {name} could not be checked: {error}")
 
 
-class _VolumeWait:
+class _VolumeProgressPoller:
     def __init__(self, client: Client, name: str) -> None:
         self._client = client
         self._name = name
@@ -59,7 +59,7 @@ class _VolumeWait:
         volume = await self._client.get(f"/volumes/{path_part(self._name)}")
         if (progress := volume.get("progress")) is None:
             if self._message:
-                print_remark(f"volume {self._name}: {'replicated' if volume['copies'] > 1 else 'ready'}")
+                print_note(f"volume {self._name}: {'replicated' if volume['copies'] > 1 else 'ready'}")
             return True
         stage, message = progress["stage"], progress["message"]
         if stage in ("moving", "syncing"):
@@ -72,5 +72,5 @@ class _VolumeWait:
             return True
         if message != self._message:
             self._message = message
-            print_remark(f"volume {self._name}: {message}")
+            print_note(f"volume {self._name}: {message}")
         return False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.progress.polling import poll_until
@@ -24,7 +24,7 @@ async def watch_restore(client: Client, started: Mapping[str, Any]) -> dict[str,
             percent = 100 * done // max(total, 1)
             bar.update(percent, 100, f"{title}: {row['message']}", has_counts=True)
             if 0 < done < total:
-                bar.move(percent, 100, f"{title}: {size_text(done)} of {size_text(total)}")
+                bar.move(percent, 100, f"{title}: {format_size(done)} of {format_size(total)}")
         return bool(row["is_final"])
 
     with show_bar(title) as bar:

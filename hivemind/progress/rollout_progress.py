@@ -12,7 +12,7 @@ from consensus.model.remedies import suggest_correction
 from hivemind.client import Client
 from hivemind.deploying.connection import Connection
 from hivemind.progress.polling import Undecided, poll_on_events
-from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.progress import ProgressBar, show_bar
 from hivemind.terminal.remarks import ExitCode, explain_interrupt
 
 _UNSUCCESSFUL_STATUSES = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
@@ -28,7 +28,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
     """
     status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
     with explain_interrupt(f"{deployment_id} continues: {status}"), show_bar(f"{deployment_id}: starting") as progress:
-        last = connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
+        last = connection.run(lambda client: poll_deployment(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
         outcome = _UNSUCCESSFUL_STATUSES.get(last["status"], f"is not finished after {timeout_s:g} s")
         subject = f"the update of {last['app_name']} ({deployment_id})" if last.get("app_name") else deployment_id
@@ -47,7 +47,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
 def wait_for_rollback(connection: Connection, deployment_id: str, timeout_s: float) -> None:
     """Wait until the deployment is rolled back."""
     with show_bar(f"{deployment_id}: rolling back") as progress:
-        connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
+        connection.run(lambda client: poll_deployment(client, deployment_id, timeout_s, progress))
 
 
 def is_rolling_back(connection: Connection, deployment_id: str) -> bool:
@@ -69,7 +69,9 @@ def _describe_progress(status: Mapping[str, Any]) -> str:
     return f"{status.get('app_name', 'update')}: {message}"
 
 
-async def follow(client: Client, deployment_id: str, timeout_s: float, progress: Bar) -> dict[str, Any]:
+async def poll_deployment(
+    client: Client, deployment_id: str, timeout_s: float, progress: ProgressBar
+) -> dict[str, Any]:
     status: dict[str, Any] = {"status": "unknown", "message": "no response yet"}
 
     async def look() -> bool:

@@ -9,7 +9,7 @@ import click
 
 from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.progress.service_lines import lower_first
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _MAX_NAMED = 5
 
@@ -28,7 +28,7 @@ def describe_summary(summary: Mapping[str, Any]) -> tuple[str, str]:
     return status, f"{lower_first(summary['headline']).removesuffix('.')}: {summary['reason']}"
 
 
-def print_evidence(stack: str, cause: FailureCause) -> None:
+def print_failure_details(stack: str, cause: FailureCause) -> None:
     """Print the last log lines of the first failure, and the other services that have failed."""
     click.echo(cause.logs or "", nl=False, err=True)
     # Without output, the container may never have been created, as when its image is missing.
@@ -36,21 +36,21 @@ def print_evidence(stack: str, cause: FailureCause) -> None:
         click.echo(f"Full logs: hivemind container logs {cause.container_id}", err=True)
     if cause.also_failed:
         command = f"hivemind stack logs {stack} --entry {cause.entry}"
-        print_remark(f"Also failed: {_join(cause.also_failed)}; see `{command}`")
+        print_note(f"Also failed: {_join_names(cause.also_failed)}; see `{command}`")
 
 
 def print_next_step(stack: str, cause: FailureCause) -> None:
     """Print the failure's effect on the stack and its site, and the recommended next step."""
     if cause.outcome:
-        print_remark(cause.outcome.replace("Rolled back to ", f"Rolled back stack {stack} to "))
+        print_note(cause.outcome.replace("Rolled back to ", f"Rolled back stack {stack} to "))
     if "`" in (text := f"Next: {cause.next_step.text}"):
         # Not wrapped, so that the command in it can be copied.
         click.echo(text, err=True)
     else:
-        print_remark(text)
+        print_note(text)
 
 
-def _join(names: Sequence[str]) -> str:
+def _join_names(names: Sequence[str]) -> str:
     more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
     return ", ".join(names[:_MAX_NAMED]) + more
 

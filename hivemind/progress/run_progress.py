@@ -15,19 +15,19 @@ if TYPE_CHECKING:
     from hivemind.client import Client
 
 
-def get_newest_run(job: Mapping[str, Any]) -> str:
+def get_newest_run_id(job: Mapping[str, Any]) -> str:
     """Return the id of a job's newest run. Raises click.ClickException if there is none."""
     if job["last_run_id"] is None:
         raise click.ClickException(f"job {job['name']!r} has no runs yet")
     return str(job["last_run_id"])
 
 
-def wait_for_newest(connection: Connection, name: str, timeout_s: float) -> None:
+def wait_for_newest_run(connection: Connection, name: str, timeout_s: float) -> None:
     """Wait for a job's newest run. Raises click.ClickException if it fails or exceeds `timeout_s`."""
     wait_for_run(
         connection,
         name,
-        get_newest_run(connection.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))),
+        get_newest_run_id(connection.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))),
         timeout_s,
     )
 

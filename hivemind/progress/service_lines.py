@@ -14,7 +14,7 @@ import click
 
 from hivemind.deploying.stack_deploy import ServiceProgress, StackDeploy
 from hivemind.terminal.remarks import warn
-from hivemind.terminal.status_lines import Draw, Mark, StatusLine, is_interactive, show_status_lines
+from hivemind.terminal.status_lines import DrawStatusLines, Mark, StatusLine, is_interactive, show_status_lines
 from hivemind.terminal.terminal_text import escape_controls
 
 _STAGES = {
@@ -39,7 +39,7 @@ _MAX_NAMED = 3
 class ServiceLines:
     """Displays a status line for each service of a deploy. `draw` is None if standard error is not a terminal."""
 
-    def __init__(self, draw: Draw | None) -> None:
+    def __init__(self, draw: DrawStatusLines | None) -> None:
         self._draw = draw
         self._lines: dict[tuple[str, str], StatusLine] = {}
         self._footer = ""
@@ -48,7 +48,7 @@ class ServiceLines:
     def show_deploy(self, deploy: StackDeploy) -> None:
         """Show the deploy's stage and services. The reason of a failure is left to the final report."""
         self._show_stage(deploy)
-        verdicts = _list_verdicts(deploy)
+        verdicts = _list_failed_or_blocked_lines(deploy)
         for service in deploy.services:
             if service.name not in verdicts:
                 self._set(service.kind, _describe_service(service))
@@ -64,13 +64,16 @@ class ServiceLines:
         ready = app["replicas"] if app["status"] == "completed" else app["running_replicas"]
         word = app["status"] if app["replicas"] else "stopped"
         mark: Mark = "good" if word in ("running", "completed", "stopped") else "quiet"
-        self._set("app", StatusLine(app["name"], mark, _add_counts(word, ready, app["replicas"])))
+        self._set("app", StatusLine(app["name"], mark, _append_replica_counts(word, ready, app["replicas"])))
 
     def finish(self, deploy: StackDeploy) -> None:
         """At a terminal, show each service's final state, and the other changes of a successful deploy."""
         if self._draw is None:
             return
-        verdicts, changed = _list_verdicts(deploy), {each.name for each in deploy.changes if each.change != "none"}
+        verdicts, changed = (
+            _list_failed_or_blocked_lines(deploy),
+            {each.name for each in deploy.changes if each.change != "none"},
+        )
         for key, line in self._lines.items():
             if line.name in verdicts:
                 continue
@@ -105,9 +108,9 @@ class ServiceLines:
         self._lines[kind, line.name] = line
         # The final report names the services that have failed.
         if self._draw is None and line.mark != "bad":
-            self._print_news(line)
+            self._print_new_clauses(line)
 
-    def _print_news(self, line: StatusLine) -> None:
+    def _print_new_clauses(self, line: StatusLine) -> None:
         """Print the clauses of a status line that have not been printed yet.
 
         A changed number makes a clause new only if it is the count of ready replicas.
@@ -148,11 +151,11 @@ def _describe_service(service: ServiceProgress) -> StatusLine:
     # The message of a rollout or of a wait has its own counts, and a single replica that is not ready needs none.
     is_counted = _COUNTS.search(text) or (service.state == "waiting" and service.deployment_id is not None)
     if not is_counted and (service.ready, service.wanted) != (0, 1):
-        text = _add_counts(text, service.ready, service.wanted)
+        text = _append_replica_counts(text, service.ready, service.wanted)
     return StatusLine(service.name, _MARKS.get(service.state, "busy"), text)
 
 
-def _add_counts(text: str, ready: int, wanted: int) -> str:
+def _append_replica_counts(text: str, ready: int, wanted: int) -> str:
     """Append the replica counts, as in ``(1 of 3)``, to `text`.
 
     They are omitted while an app is scaled down, because more ready than desired replicas do not measure progress.
@@ -160,7 +163,7 @@ def _add_counts(text: str, ready: int, wanted: int) -> str:
     return f"{text} ({ready} of {wanted})" if wanted and ready <= wanted else text
 
 
-def _list_verdicts(deploy: StackDeploy) -> dict[str, StatusLine]:
+def _list_failed_or_blocked_lines(deploy: StackDeploy) -> dict[str, StatusLine]:
     """Return the lines of the services that have failed or are blocked, by name."""
     if (cause := deploy.cause) is None or cause.service is None:
         return {}

@@ -18,15 +18,15 @@ from hivemind.client.answers import typed
 from hivemind.client.errors import ApiError, ClientError, ServerUnreachable
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.stack_deploy import DeployFailure, FailedReplica, StackDeploy
-from hivemind.deploying.submission import Submission
+from hivemind.deploying.submission import SubmittedDeploy
 from hivemind.deploying.watch import watch_deploy
 from hivemind.progress.app_progress import describe_unserved_domains
 from hivemind.progress.connection import OutputConnection
-from hivemind.progress.diagnosis import explain
+from hivemind.progress.diagnosis import print_app_diagnosis
 from hivemind.progress.events import print_event
-from hivemind.progress.root_cause import print_evidence, print_next_step
+from hivemind.progress.root_cause import print_failure_details, print_next_step
 from hivemind.progress.service_lines import lower_first, show_service_lines
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_note, warn
 from hivemind.terminal.status_lines import is_interactive
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class DeployUnsuccessful(DeployError):
 
 
 def wait_for_submission(
-    connection: OutputConnection, submission: Submission, timeout_s: float | None
+    connection: OutputConnection, submission: SubmittedDeploy, timeout_s: float | None
 ) -> StackDeploy | None:
     """Wait for a submitted deploy to succeed, and return it, or None on a cluster below feature level 6.
 
@@ -57,7 +57,7 @@ def wait_for_submission(
     if submission.number is not None:
         limit_s = math.inf if timeout_s is None else timeout_s
         deploy = follow_deploy(own, submission.stack, submission.number, limit_s)
-        require_success(submission.stack, deploy, submission.list_kept_edits())
+        require_success(submission.stack, deploy, submission.list_irreversible_edits())
         print_urls(own, submission.stack)
         return deploy
     from hivemind.progress.older_clusters import StagedDeploy
@@ -97,7 +97,7 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
             with show_service_lines() as lines:
                 watch = partial(watch_deploy, on_change=lines.show_deploy, report=print_event)
                 deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
-                apps = connection.ask(partial(_fetch_apps, deploy)) if deploy.current else []
+                apps = connection.ask(partial(_fetch_deployed_apps, deploy)) if deploy.current else []
                 for app in apps:
                     lines.show_app(app)
                     for text in describe_unserved_domains(app):
@@ -105,7 +105,7 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
                 lines.finish(deploy)
         except ClientError as error:
             if not (isinstance(error, ApiError) and error.status == 404):
-                print_remark(f"Stopped watching. {next_steps}")
+                print_note(f"Stopped watching. {next_steps}")
             raise
         # Print the apps' warnings now, because the cluster learns an image's volumes only once it runs.
         for app in apps if connection.output == "table" else ():
@@ -116,7 +116,7 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
         try:
             reason = _explain_pause(connection, deploy) if deploy.paused else _explain_timeout(connection, deploy)
         finally:
-            print_remark(next_steps)
+            print_note(next_steps)
     raise DeployUnsuccessful(reason)
 
 
@@ -129,7 +129,7 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
     if deploy.status == "succeeded":
         click.echo(f"Deploy {deploy.number} of stack {stack} succeeded.", err=True)
         if deploy.adoption is not None:
-            print_remark(
+            print_note(
                 "The compose project is stopped, and no longer starts at boot. Disable any systemd unit, cron job or"
                 " script that runs `docker compose up`. After checking the site, run `docker compose down` in its"
                 " folder, which keeps its data."
@@ -141,8 +141,8 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
         raise DeployUnsuccessful(reason, ExitCode.CONFLICT)
     if (cause := deploy.cause) is not None:
         reason = "; ".join(filter(None, (cause.message, cause.details)))
-        print_remark(f"hivemind: {subject} failed: {reason}")
-        print_evidence(stack, cause)
+        print_note(f"hivemind: {subject} failed: {reason}")
+        print_failure_details(stack, cause)
     else:
         _print_failures(stack, deploy)
     if deploy.adoption is not None and deploy.adoption.stage == "switched":
@@ -179,8 +179,8 @@ def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
     reason = f"the update of {service.name} ({service.deployment_id}) is paused: {service.message}"
     click.echo(f"hivemind: {reason}", err=True)
     status = connection.ask(lambda client: client.get(f"/deployments/{service.deployment_id}/status"))
-    _print_replicas(typed(status["failed_replicas"], list[FailedReplica]))
-    print_remark(f"`hivemind deployment promote {service.deployment_id}` resumes the update.")
+    _print_failed_replicas(typed(status["failed_replicas"], list[FailedReplica]))
+    print_note(f"`hivemind deployment promote {service.deployment_id}` resumes the update.")
     return reason
 
 
@@ -190,7 +190,7 @@ def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
     reason = f"deploy {deploy.number} has made no progress within --timeout: {details}"
     click.echo(f"hivemind: {reason}", err=True)
     for service in [each for each in waiting if each.kind == "app"][:_MAX_EXPLAINED_SERVICES]:
-        explain(connection, service.name)
+        print_app_diagnosis(connection, service.name)
     return reason
 
 
@@ -198,12 +198,14 @@ def _print_failures(stack: str, deploy: StackDeploy) -> None:
     """Report a failed deploy as described by a node before version 0.8.0, which names no root cause."""
     click.echo(f"hivemind: deploy {deploy.number} of stack {stack} failed: {deploy.message}", err=True)
     # Deduplicate, because all services that wait for a failed migration report the same replica.
-    _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
+    _print_failed_replicas(
+        list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values())
+    )
     if advice := _suggest_next_step(stack, deploy):
         click.echo(f"Next: {advice}", err=True)
 
 
-def _print_replicas(replicas: Sequence[FailedReplica]) -> None:
+def _print_failed_replicas(replicas: Sequence[FailedReplica]) -> None:
     for replica in replicas:
         click.echo(f"\n{replica.container_id} on {replica.node_id}: {replica.message}", err=True)
         click.echo(replica.logs, nl=False, err=True)
@@ -231,7 +233,7 @@ def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
     return suggest_remedy(f"{failure.name} -n {stack}", reason, logs)
 
 
-async def _fetch_apps(deploy: StackDeploy, client: AsyncRequests) -> list[dict[str, Any]]:
+async def _fetch_deployed_apps(deploy: StackDeploy, client: AsyncRequests) -> list[dict[str, Any]]:
     """Fetch the apps of a successful deploy.
 
     Errors only cause a warning, since the deploy has already succeeded.

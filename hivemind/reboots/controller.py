@@ -14,16 +14,16 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus
 from consensus.model.reboot import RebootRun
 from consensus.queries.nodes.reboots import find_reboot, find_running_reboot
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.reboots.downtime import list_downtime
+from hivemind.reboots.downtime import predict_downtime
 from hivemind.reboots.machine import MACHINE_STATUS, REBOOT, MachineStatus
 from hivemind.reboots.node_inspection import fetch_address_holders, query_nodes
-from hivemind.reboots.stages import Observation, SendRebootRequest, decide, explain_unable
+from hivemind.reboots.stages import Observation, SendRebootRequest, decide_next_reboot_step, explain_cannot_reboot
 from runtime.container_access import GatewayError
 from runtime.peers.nodes import Nodes
 
@@ -47,22 +47,22 @@ class RebootController:
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer)
+        self._try = partial(try_propose, proposer)
         self._raft = raft
         self._nodes = nodes
         self._wall_s = wall_s
-        nodes.serve(CHECK_REBOOT, self._check)
+        nodes.serve(CHECK_REBOOT, self._find_reboot_blockers)
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
-    async def _check(self, node_ids: list[str]) -> RebootBlockers:
+    async def _find_reboot_blockers(self, node_ids: list[str]) -> RebootBlockers:
         state, voters = self._fsm.state, self._raft.voters
         ready = {node.id for node in state.nodes.values() if node.status is NodeStatus.READY}
         last = [run.step.node_id for run in state.reboots.values() if run.status != "running"]
         machines = await query_nodes(self._nodes, ready & {*node_ids, *voters, *last}, MACHINE_STATUS)
-        up, addresses = _list_up(state, voters, machines), await fetch_address_holders(self._nodes, state)
+        up, addresses = _list_responsive_nodes(state, voters, machines), await fetch_address_holders(self._nodes, state)
         found = RebootBlockers([], [])
         if (running := find_running_reboot(state)) is not None:
             found.problems.append(f"the reboot of node {running.step.node_id} is in progress")
@@ -75,9 +75,9 @@ class RebootController:
             if node_id not in state.nodes:
                 found.problems.append(f"{node_id}: the node has left the cluster")
                 continue
-            if problem := explain_unable(state.nodes[node_id], machines.get(node_id)):
+            if problem := explain_cannot_reboot(state.nodes[node_id], machines.get(node_id)):
                 found.problems.append(f"{node_id}: {problem}")
-            found.gaps.extend(f"{node_id}: {gap}" for gap in list_downtime(state, node_id, voters, up, addresses))
+            found.gaps.extend(f"{node_id}: {gap}" for gap in predict_downtime(state, node_id, voters, up, addresses))
             await trio.lowlevel.checkpoint()
         return found
 
@@ -86,7 +86,7 @@ class RebootController:
         while True:
             if (run := find_running_reboot(self._fsm.state)) is not None:
                 is_settled = trio.current_time() - led_since_s >= min(_NEW_LEADER_GRACE_S, run.timeout_s)
-                await self._drive(run, may_time_out=is_settled)
+                await self._advance_reboot(run, may_time_out=is_settled)
             elif self._fsm.state.reboots and (alert_id := _find_obsolete_alert(self._fsm.state)):
                 await self._try(ResolveAlert(alert_id))
             else:
@@ -94,7 +94,7 @@ class RebootController:
                 continue
             await trio.sleep(_POLL_INTERVAL_S)
 
-    async def _drive(self, run: RebootRun, *, may_time_out: bool) -> None:
+    async def _advance_reboot(self, run: RebootRun, *, may_time_out: bool) -> None:
         step, voters = run.step, self._raft.voters
         asked = {step.node_id, *voters}
         machines = await query_nodes(self._nodes, asked, MACHINE_STATUS)
@@ -106,13 +106,15 @@ class RebootController:
             leader_id=leader_id,
             voters=voters,
             up=frozenset(
-                each for each in _list_up(state, voters, machines) if each == leader_id or self._raft.caught_up(each)
+                each
+                for each in _list_responsive_nodes(state, voters, machines)
+                if each == leader_id or self._raft.caught_up(each)
             ),
             machine=machines.get(step.node_id),
             addresses=addresses,
             is_overdue=may_time_out and self._wall_s() - step.since_s > run.timeout_s,
         )
-        decision = decide(state, run, seen)
+        decision = decide_next_reboot_step(state, run, seen)
         if isinstance(decision, SendRebootRequest):
             try:
                 await self._nodes.call(step.node_id, REBOOT, run.id)
@@ -122,7 +124,9 @@ class RebootController:
             await self._try(decision)
 
 
-def _list_up(state: State, voters: Collection[str], machines: Mapping[str, MachineStatus]) -> frozenset[str]:
+def _list_responsive_nodes(
+    state: State, voters: Collection[str], machines: Mapping[str, MachineStatus]
+) -> frozenset[str]:
     """Return the ready nodes, except voters that did not respond.
 
     Responses are checked because the replicated state shows a lost node only several seconds later.
@@ -133,7 +137,7 @@ def _list_up(state: State, voters: Collection[str], machines: Mapping[str, Machi
 
 def _find_obsolete_alert(state: State) -> str:
     """Return the ID of the alert about a node left drained, if that node is now active or removed, else ""."""
-    run, alert = find_reboot(state), state.alerts.get(AlertKind.REBOOT_FAILED.id_of())
+    run, alert = find_reboot(state), state.alerts.get(AlertKind.REBOOT_FAILED.get_lifecycle_id())
     if run is None or alert is None or alert.severity is not Severity.CRITICAL:
         return ""
     node = state.nodes.get(run.step.node_id)

@@ -16,17 +16,17 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.node import Node, NodeStatus, format_node_ids
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.nodes.drain import count_available, is_held
+from consensus.queries.nodes.drain import count_serving_replicas, is_held
 from consensus.queries.nodes.reboots import count_complete_copies
 from consensus.queries.nodes.stranded import list_stranded_volumes
-from consensus.queries.volumes.volume_moves import find_carrying_group, list_holds
+from consensus.queries.volumes.volume_moves import find_group_moving_task, list_drain_blockers
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.snapshot import attach_scheduling_requirements, build_scheduler_snapshot
 from hivemind.orchestrator.volumes.groups import MountLayout
-from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_targets
+from hivemind.orchestrator.volumes.handovers import explain_min_available_block, list_targets
 
 
 class AddressHolders(Struct, frozen=True):
@@ -41,7 +41,7 @@ class AddressHolders(Struct, frozen=True):
     fit: set[str]
 
 
-def list_downtime(
+def predict_downtime(
     state: State, node_id: str, voters: Collection[str], up: Collection[str], addresses: Mapping[str, AddressHolders]
 ) -> list[str]:
     """Describe each outage that draining and rebooting the node now would cause.
@@ -52,8 +52,8 @@ def list_downtime(
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     drained = draft.state
     quorum = "" if can_transfer_vote(state, node_id, voters, up) else explain_quorum_loss(node_id, voters, up)
-    holds = (hold.message for hold in list_holds(drained, node_id) if hold.blocked)
-    gaps = (quorum, *_list_stopped_apps(drained, node_id), *holds, *_list_unserved_addresses(node_id, addresses))
+    holds = (hold.message for hold in list_drain_blockers(drained, node_id) if hold.blocked)
+    gaps = (quorum, *_describe_app_outages(drained, node_id), *holds, *_list_unserved_addresses(node_id, addresses))
     return list(dict.fromkeys(filter(None, gaps)))
 
 
@@ -69,11 +69,11 @@ def explain_quorum_loss(node_id: str, voters: Collection[str], up: Collection[st
 
 def can_transfer_vote(state: State, node_id: str, voters: Collection[str], up: Collection[str]) -> bool:
     """Return whether a drain would transfer the node's Raft vote to another node, as in a two-node cluster."""
-    heirs = (node for node in _list_others(state, node_id) if node.id in up and not node.draining)
+    heirs = (node for node in _list_other_ready_nodes(state, node_id) if node.id in up and not node.draining)
     return node_id in voters and len(voters) < 3 and all(each in up for each in voters) and any(heirs)
 
 
-def _list_others(state: State, node_id: str) -> list[Node]:
+def _list_other_ready_nodes(state: State, node_id: str) -> list[Node]:
     return [node for node in state.nodes.values() if node.id != node_id and node.status is NodeStatus.READY]
 
 
@@ -83,7 +83,7 @@ def _list_unserved_addresses(node_id: str, addresses: Mapping[str, AddressHolder
             yield f"no other node is ready to hold the floating address {address}"
 
 
-def _list_stopped_apps(state: State, node_id: str) -> Iterator[str]:
+def _describe_app_outages(state: State, node_id: str) -> Iterator[str]:
     """Describe each app that would stop or drop below its `min_available`.
 
     In `state`, the node must be draining.
@@ -91,11 +91,11 @@ def _list_stopped_apps(state: State, node_id: str) -> Iterator[str]:
     tasks = sorted(state.list_unfinished_tasks(node_id), key=lambda task: task.id)
     running = [each for each in tasks if each.wanted and each.status.state is TaskState.RUNNING and not each.run]
     stuck: dict[str, list[str]] = defaultdict(list)
-    for task, reason in _explain_stuck(state, [task for task in running if task.app in state.apps]):
+    for task, reason in _list_unmovable_tasks(state, [task for task in running if task.app in state.apps]):
         stuck[task.app].append(reason)
     for name, reasons in sorted(stuck.items()):
         app = state.apps[name]
-        left = count_available(state, app) - len(reasons)
+        left = count_serving_replicas(state, app) - len(reasons)
         if left < (1 if app.spec.is_global else max(1, app.spec.min_available_count)):
             loss = "stop" if left <= 0 else f"have only {left} of {app.spec.replicas} replicas"
             yield f"app {_name(app)} would {loss}: {reasons[0]}"
@@ -105,13 +105,13 @@ def _name(app: App) -> str:
     return app.name if "/" in app.name or app.spec.namespace == "default" else f"{app.spec.namespace}/{app.name}"
 
 
-def _explain_stuck(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]]:
+def _list_unmovable_tasks(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]]:
     """Yield each task that could not move to another node, with the reason."""
     movable = []
     for task in tasks:
         app = state.apps[task.app]
-        if (group := find_carrying_group(state, task)) is not None:
-            if reason := _explain_immovable(state, group):
+        if (group := find_group_moving_task(state, task)) is not None:
+            if reason := _explain_unmovable_volumes(state, group):
                 yield task, reason
         elif volumes := list_stranded_volumes(state, task):
             volume = volumes[0]
@@ -122,22 +122,24 @@ def _explain_stuck(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]
             continue
         elif app.spec.is_global:
             yield task, "it is a global app, and no other node runs it"
-        elif is_held(state, app, task, count_available(state, app)):
+        elif is_held(state, app, task, count_serving_replicas(state, app)):
             yield task, "its replica must stop before another starts, which its min_available does not allow"
         else:
             movable.append(task)
-    pending = describe_tasks(state, movable)
+    pending = attach_scheduling_requirements(state, movable)
     wishes = [wish for _, wish in pending]
-    placements = place(take_snapshot(state, wishes, NodeMetrics(), ReservedCache()), wishes) if wishes else []
+    placements = (
+        place(build_scheduler_snapshot(state, wishes, NodeMetrics(), ReservedCache()), wishes) if wishes else []
+    )
     for (task, _), placement in zip(pending, placements, strict=True):
         if placement.node_id is None:
             yield task, f"its replica fits on no other node ({placement.message})"
 
 
-def _explain_immovable(state: State, group: VolumeGroup) -> str:
+def _explain_unmovable_volumes(state: State, group: VolumeGroup) -> str:
     volume = f"its volume {short(group.volumes[0])}"
     if not count_complete_copies(state, group):
         return f"{volume} has no complete replica on a ready node"
-    if not list_targets(state, group, MountLayout(state).make_hosts(group.volumes)):
+    if not list_targets(state, group, MountLayout(state).make_host_evaluator(group.volumes)):
         return f"no other node can take {volume} and run its apps"
-    return explain_unavailable(state, group)
+    return explain_min_available_block(state, group)

@@ -98,8 +98,8 @@ class MachineRebooter:
         self._ordered_by = ""
         self._failure = ""
         self._order = trio.Event()
-        nodes.serve(MACHINE_STATUS, self._describe)
-        nodes.serve(REBOOT, self._accept)
+        nodes.serve(MACHINE_STATUS, self._get_machine_status)
+        nodes.serve(REBOOT, self._accept_reboot_request)
 
     async def run(self) -> None:
         """Execute accepted reboot requests.
@@ -114,16 +114,16 @@ class MachineRebooter:
             if self._failure:
                 log.error("reboot_failed", reason=self._failure)
 
-    async def _describe(self, _: None) -> MachineStatus:
+    async def _get_machine_status(self, _: None) -> MachineStatus:
         try:
-            boot, problem = read_boot_id(), await self._explain_unable()
+            boot, problem = read_boot_id(), await self._explain_cannot_reboot()
         except OSError as error:
             boot, problem = "", f"it could not distinguish a reboot from a daemon restart ({error})"
         return MachineStatus(
             boot=boot, daemon=self._daemon, problem=problem, ordered_by=self._ordered_by, failure=self._failure
         )
 
-    async def _explain_unable(self) -> str:
+    async def _explain_cannot_reboot(self) -> str:
         if self._safe_mode:
             return "it runs in safe mode"
         self._may_reboot = self._may_reboot or (os.geteuid() == 0 and await service_manager.is_main_process())
@@ -131,8 +131,8 @@ class MachineRebooter:
             return "its daemon is not the systemd service, and has no setting reboot_command"
         return "" if shutil.which(self._command[0]) else f"it has no program {self._command[0]}"
 
-    async def _accept(self, run_id: str) -> None:
-        status = await self._describe(None)
+    async def _accept_reboot_request(self, run_id: str) -> None:
+        status = await self._get_machine_status(None)
         run = find_running_reboot(self._fsm.state)
         if status.problem:
             raise GatewayError(status.problem)

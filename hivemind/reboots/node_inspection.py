@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus.model.node import NodeStatus
-from consensus.queries.network.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
 from consensus.store.state import State
 from hivemind.reboots.downtime import AddressHolders
 from runtime.addresses.services import ADDRESS_STATUS
@@ -39,9 +39,9 @@ async def query_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[No
 
 async def fetch_address_holders(nodes: Nodes, state: State) -> dict[str, AddressHolders]:
     """Return, for each floating address, the nodes that hold it and the nodes that could take it."""
-    candidates = {address: list_candidates(state, row) for address, row in sorted(state.addresses.items())}
+    candidates = {address: list_candidate_nodes(state, row) for address, row in sorted(state.addresses.items())}
     on_lan = (node for address, each in candidates.items() if not state.addresses[address].provider for node in each)
-    answers = await query_nodes(nodes, {node.id for node in on_lan if node.holds_tasks}, ADDRESS_STATUS)
+    answers = await query_nodes(nodes, {node.id for node in on_lan if node.has_live_tasks}, ADDRESS_STATUS)
     found = {}
     for address, members in candidates.items():
         row = state.addresses[address]

@@ -12,13 +12,13 @@ from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStep
-from consensus.queries.nodes.drain import count_available, measure_drain_progress
+from consensus.queries.nodes.drain import count_serving_replicas, measure_drain_progress
 from consensus.queries.nodes.reboots import count_complete_copies
 from consensus.queries.stacks.operations import describe_wait, is_migration_task, list_node_conflicts
 from consensus.queries.volumes.volume_groups import find_group, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.apps import global_apps
-from hivemind.reboots.downtime import AddressHolders, can_transfer_vote, explain_quorum_loss, list_downtime
+from hivemind.reboots.downtime import AddressHolders, can_transfer_vote, explain_quorum_loss, predict_downtime
 from hivemind.reboots.machine import MachineStatus
 
 _MAX_REASONS = 3
@@ -48,7 +48,7 @@ class SendRebootRequest(Struct, frozen=True):
 Decision = AdvanceReboot | DelayReboot | EndReboot | SendRebootRequest
 
 
-def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
+def decide_next_reboot_step(state: State, run: RebootRun, seen: Observation) -> Decision:
     """Return the next action for a rolling reboot that is in progress."""
     step, node = run.step, state.nodes.get(run.step.node_id)
     position = RebootPosition(run.id, step.node_id, step.stage)
@@ -59,28 +59,28 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
     if not node.draining and (step.stage == "draining" or (step.stage == "rebooting" and is_unordered)):
         return EndReboot(position, "cancelled", f"a user cancelled the drain of node {node.id}", restores=False)
     if step.stage == "rebooting":
-        return _decide_reboot(run, position, node, seen)
+        return _decide_rebooting_stage(run, position, node, seen)
     if step.stage == "recovering":
         # If the user accepted downtime, no later check would notice that the machine went down again.
         absence = [] if node.id in seen.up else ["the node is not ready again"]
-        reasons = [*absence, *_list_missing(state, step, node), *_list_awaited_addresses(step, node, seen)]
-    elif problem := explain_unable(node, machine):
+        reasons = [*absence, *_list_missing_replicas(state, step, node), *_list_awaited_addresses(step, node, seen)]
+    elif problem := explain_cannot_reboot(node, machine):
         reasons = [problem]
     elif step.stage == "checking":
-        reasons = [] if run.accept_gap else list_downtime(state, node.id, seen.voters, seen.up, seen.addresses)
+        reasons = [] if run.accept_gap else predict_downtime(state, node.id, seen.voters, seen.up, seen.addresses)
         # A drain would keep a restore from starting its services on the node.
         reasons = [*map(describe_wait, list_node_conflicts(state, Step.DRAIN, node.id)), *reasons]
     else:
-        reasons = [*_list_remaining(state, run, node, seen), *_list_pending_handovers(state, run, node, seen)]
+        reasons = [*_list_undrained_work(state, run, node, seen), *_list_pending_handovers(state, run, node, seen)]
     if reasons:
-        return _wait(run, position, seen, _join(reasons))
+        return _delay_or_time_out(run, position, seen, _join_reasons(reasons))
     if step.stage == "checking":
         fit = tuple(address for address, holders in seen.addresses.items() if node.id in holders.fit)
         return AdvanceReboot(position, addresses=fit)
     return AdvanceReboot(position, machine.boot if machine is not None and step.stage == "draining" else "")
 
 
-def explain_unable(node: Node, machine: MachineStatus | None) -> str:
+def explain_cannot_reboot(node: Node, machine: MachineStatus | None) -> str:
     """Return why the node cannot be rebooted now, even if downtime is accepted, or "" if it can."""
     if node.status is not NodeStatus.READY:
         return f"the node is {node.status}"
@@ -89,19 +89,21 @@ def explain_unable(node: Node, machine: MachineStatus | None) -> str:
     return machine.problem and f"the node cannot reboot its machine: {machine.problem}"
 
 
-def _wait(run: RebootRun, position: RebootPosition, seen: Observation, reason: str) -> DelayReboot | EndReboot:
+def _delay_or_time_out(
+    run: RebootRun, position: RebootPosition, seen: Observation, reason: str
+) -> DelayReboot | EndReboot:
     if not seen.is_overdue:
         return DelayReboot(position, reason)
     return EndReboot(position, "failed", f"after {run.timeout_s:g} s of {position.stage}, {reason}", restores=True)
 
 
-def _join(reasons: list[str]) -> str:
+def _join_reasons(reasons: list[str]) -> str:
     reasons = list(dict.fromkeys(reasons))
     more = len(reasons) - _MAX_REASONS
     return "; ".join(reasons[:_MAX_REASONS]) + (f"; and {more} more" if more > 0 else "")
 
 
-def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: Observation) -> Decision:
+def _decide_rebooting_stage(run: RebootRun, position: RebootPosition, node: Node, seen: Observation) -> Decision:
     machine = seen.machine
     if machine is None or not machine.boot:
         reason = "the machine is not back"
@@ -118,10 +120,10 @@ def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: O
     else:
         # Check the quorum again: after a leader change, the last check may be old.
         loss = "" if run.accept_gap else explain_quorum_loss(node.id, seen.voters, seen.up)
-        reason = explain_unable(node, machine) or loss
+        reason = explain_cannot_reboot(node, machine) or loss
         if not reason and not seen.is_overdue:
             return SendRebootRequest()
-        return _wait(run, position, seen, reason or "the node has not accepted the reboot request")
+        return _delay_or_time_out(run, position, seen, reason or "the node has not accepted the reboot request")
     if not seen.is_overdue:
         return DelayReboot(position, reason)
     advice = f"The node stays drained: when it is back, run `hivemind node activate {node.id}`"
@@ -142,7 +144,7 @@ def _explain_unready(node: Node, machine: MachineStatus) -> str:
     return ""
 
 
-def _list_remaining(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
+def _list_undrained_work(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
     """Yield a message for each container or volume that the drain still has to move."""
     progress = measure_drain_progress(state, node)
     remaining = [] if progress is None else progress.remaining
@@ -190,7 +192,7 @@ def _list_awaited_addresses(step: RebootStep, node: Node, seen: Observation) -> 
             yield f"the node is not ready to hold the floating address {address}"
 
 
-def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
+def _list_missing_replicas(state: State, step: RebootStep, node: Node) -> Iterator[str]:
     """Yield a message for each app or volume that has not regained the replicas it had before the drain.
 
     Replicas that are no longer desired are not counted.
@@ -206,7 +208,7 @@ def _list_missing(state: State, step: RebootStep, node: Node) -> Iterator[str]:
         if app is None or (node.maintenance and any(task.is_unschedulable for task in state.list_app_tasks(name))):
             continue
         wanted = before if global_apps.plan(state, [name]) else min(before, app.spec.replicas)
-        serving = count_available(state, app) - sum(task.app == name for task in stale)
+        serving = count_serving_replicas(state, app) - sum(task.app == name for task in stale)
         if serving < wanted:
             yield f"app {short(name)} has {max(0, serving)} of {wanted} replicas"
     for volume, before in step.copies.items():

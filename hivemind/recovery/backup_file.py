@@ -14,13 +14,13 @@ BACKUP_ERRORS = (StorageError, OSError, ValueError)
 """The exception types that indicate a problem with a backup, or with a stopped node's files."""
 
 
-def describe(file: Path) -> dict[str, Any]:
+def summarize_backup(file: Path) -> dict[str, Any]:
     """Read and verify a backup file, and return a summary for display. Raises ValueError or OSError."""
     backup, image = read(file)
     state = image.state
     return {
         "cluster": "" if state.cluster is None else state.cluster.id,
-        "date": format_utc(find_date_s(image)),
+        "date": format_utc(find_backup_time_s(image)),
         "index": backup.header.index,
         "term": backup.header.term,
         "voters": ", ".join(backup.header.voters),
@@ -33,7 +33,7 @@ def describe(file: Path) -> dict[str, Any]:
     }
 
 
-def find_date_s(image: snapshot.StateSnapshot) -> float:
+def find_backup_time_s(image: snapshot.StateSnapshot) -> float:
     """Return the Unix time of the last change in a backup.
 
     This serves as the backup's date, because the file stores no other time and copying it may change its mtime.

@@ -13,20 +13,25 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.architecture import architecture
 from consensus.model.mounts import normalize_path
-from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, VolumeEntry, find_time_limit, select_point
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, VolumeEntry, parse_selector_cutoff, select_point
 from consensus.model.restore import VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents
-from consensus.queries.backups.backup_images import describe_gaps, list_external_images, list_images
+from consensus.queries.backups.backup_images import describe_missing_contents, list_external_images, list_images
 from consensus.queries.backups.recovery import find_archived_until_s
 from consensus.queries.backups.restores import find_volume, list_point_volumes
-from consensus.queries.backups.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.queries.backups.stack_backups import list_covered_stacks, list_volumes_to_back_up, list_workloads
 from consensus.queries.volumes.architectures import warn_of_restore
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.snapshot import StateSnapshot
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.backups.clusters import saved_states
-from runtime.backups.clusters.incarnations import choose_cluster, drop_empty, format_time, list_history
+from runtime.backups.clusters.incarnations import (
+    choose_cluster,
+    drop_clusters_without_backups,
+    format_time,
+    list_history,
+)
 from runtime.backups.clusters.saved_states import Incarnation, SavedState
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobs
@@ -65,7 +70,7 @@ class ClusterPlan(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-async def read_plan(
+async def plan_cluster_restore(
     repository: Repository, *, point: str | None, cluster: str | None, host_paths: Collection[str] = ()
 ) -> ClusterPlan:
     """Choose the cluster state and the recovery points to restore. A damaged stack is skipped with a warning.
@@ -82,11 +87,11 @@ async def read_plan(
     ids, listing = await repository.list_incarnations(), await repository.list_points()
     found = [one for each in ids if (one := await saved_states.read_incarnation(repository, each))]
     if cluster is None and not listing.damaged:
-        found = drop_empty(found, {each.incarnation for each in listing.points})
+        found = drop_clusters_without_backups(found, {each.incarnation for each in listing.points})
     history = list_history(found, choose_cluster(found, cluster))
     ends_s = {each.lineage.id: end_s for each, end_s in history}
     points = [each for each in listing.points if each.at_s <= ends_s.get(each.incarnation, -math.inf)]
-    until_s, nearest = _resolve_point(point, points)
+    until_s, nearest = _resolve_restore_time(point, points)
     history = [(each, min(end_s, until_s)) for each, end_s in history if each.lineage.created_at_s <= until_s]
     points = [each for each in points if each.at_s <= until_s]
     if not any(points or min(each.times_s) <= end_s for each, end_s in history):
@@ -102,12 +107,14 @@ async def read_plan(
 
     def is_later(made: RecoveryPoint) -> bool:
         own = history[0][0]
-        return made.incarnation == own.lineage.id and saved_states.is_later(own.times_s, made.at_s, saved_at_s)
+        return made.incarnation == own.lineage.id and saved_states.is_point_after_state(
+            own.times_s, made.at_s, saved_at_s
+        )
 
     # A stack was deleted if it is not in the saved state and all its recovery points are older than that state.
-    for name in sorted({*list_stacks(state), *(each.name for each in points if is_later(each))}):
+    for name in sorted({*list_covered_stacks(state), *(each.name for each in points if is_later(each))}):
         try:
-            chosen = nearest.get(name) or await _find_point(repository, name, history)
+            chosen = nearest.get(name) or await _find_newest_point(repository, name, history)
             for own, end_s in () if name in nearest else history:
                 warnings += await repository.warn_of_absent(name, own.lineage.id, chosen.id if chosen else "", end_s)
             if chosen is None or (not is_later(chosen) and await _predates_stack(repository, state, chosen)):
@@ -127,7 +134,7 @@ async def read_plan(
                 images = list_images(each.spec for each in list_workloads(state, name))
                 images = [each for each in images if state.find_held_image(each, name) is None]
             wanted.difference_update(each.host_path for each in paths)
-            warnings += (f"stack {name}: {each}" for each in describe_gaps(chosen, images))
+            warnings += (f"stack {name}: {each}" for each in describe_missing_contents(chosen, images))
         except (RepositoryDamaged, msgspec.MsgspecError) as error:
             warnings.append(f"stack {name} is not restored: {error}. `hivemind backup ls {name}` lists other points")
     if wanted:
@@ -138,12 +145,14 @@ async def read_plan(
     return ClusterPlan(saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings)
 
 
-def _resolve_point(wanted: str | None, points: Sequence[RecoveryPoint]) -> tuple[float, dict[str, RecoveryPoint]]:
+def _resolve_restore_time(
+    wanted: str | None, points: Sequence[RecoveryPoint]
+) -> tuple[float, dict[str, RecoveryPoint]]:
     """Return the Unix time to restore to and, if `wanted` is a point's ID, each stack's nearest recovery point.
 
     The nearest point is used because one backup run processes the stacks one after another.
     """
-    if (limit_s := find_time_limit(wanted)) is not None:
+    if (limit_s := parse_selector_cutoff(wanted)) is not None:
         # Round up, because listings show whole seconds.
         return math.inf if limit_s == math.inf else math.floor(limit_s) + 0.999, {}
     named = select_point(points, wanted)
@@ -154,7 +163,7 @@ def _resolve_point(wanted: str | None, points: Sequence[RecoveryPoint]) -> tuple
 async def _read_newest_state(
     repository: Repository, cluster: Incarnation, until_s: float, warnings: list[str]
 ) -> tuple[float, SavedState, StateSnapshot]:
-    newest_s = saved_states.select_time_s(cluster.times_s, until_s)
+    newest_s = saved_states.select_state_time_s(cluster.times_s, until_s)
     for at_s in cluster.times_s[cluster.times_s.index(newest_s) :]:
         try:
             return at_s, *await saved_states.read_state(repository, cluster.lineage.id, at_s)
@@ -163,7 +172,7 @@ async def _read_newest_state(
     raise RepositoryDamaged(f"no cluster state is readable; {warnings[0]}")
 
 
-async def _find_point(repository: Repository, name: str, history: History) -> RecoveryPoint | None:
+async def _find_newest_point(repository: Repository, name: str, history: History) -> RecoveryPoint | None:
     for cluster, end_s in history:
         with suppress(NoSuchPoint):
             wanted = None if end_s == math.inf else format_utc(end_s)
@@ -173,7 +182,7 @@ async def _find_point(repository: Repository, name: str, history: History) -> Re
 
 async def _predates_stack(repository: Repository, state: State, point: RecoveryPoint) -> bool:
     """Return whether a recovery point belongs to a deleted stack whose name was later reused."""
-    volumes, workloads = list_captured_volumes(state, point.name), list_workloads(state, point.name)
+    volumes, workloads = list_volumes_to_back_up(state, point.name), list_workloads(state, point.name)
     created_s = [*(each.created_at_s for each in volumes), *(each.created_at_s for each in workloads)]
     if point.at_s >= min(created_s, default=0.0):
         return False

@@ -24,7 +24,7 @@ from consensus.model.run import JobRunStatus
 from consensus.model.stack_contents import seal_contents
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import find_volume
-from consensus.queries.backups.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.queries.backups.stack_backups import list_covered_stacks, list_volumes_to_back_up, list_workloads
 from consensus.queries.stacks.stack_history import describe_reverted_deploys
 from consensus.store import lookups
 from consensus.store.state import State
@@ -33,14 +33,16 @@ from hivemind.recovery.cluster_plan import ClusterPlan
 _INTERRUPTED = "the cluster was restored from a backup"
 
 
-def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft) -> None:
+def prepare_initial_state(
+    plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft
+) -> None:
     """Turn the saved state in `draft` into the restored cluster's initial state, following `plan`.
 
     `target` is the repository's current location. Raises ValueError if a stack's restore is rejected.
     """
     if (policy := draft.state.backup_policy) is not None:
         draft.put(replace(policy, access=replace(policy.access, target=target), uploads=StateUploads()))
-    _end_runs(draft)
+    _end_unfinished_runs(draft)
     _drop_unsaved_data(draft, plan)
     if draft.state.is_rehearsal:
         _suspend_schedules(draft)
@@ -62,7 +64,7 @@ def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], n
         )
         if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):
             raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
-    for name in sorted(set(list_stacks(draft.state)) - {stack.point.name for stack in plan.stacks}):
+    for name in sorted(set(list_covered_stacks(draft.state)) - {stack.point.name for stack in plan.stacks}):
         _block_apps_with_anonymous_volumes(draft, name)
 
 
@@ -72,7 +74,7 @@ def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
     Unlike apps with named volumes, they would otherwise start with empty data.
     """
     state = draft.state
-    lost = (each.name for each in list_captured_volumes(state, stack))
+    lost = (each.name for each in list_volumes_to_back_up(state, stack))
     if not (held := state.find(lookups.APP_VOLUMES_BY_VOLUME, *lost)):
         return
     row = Restore(
@@ -95,7 +97,7 @@ def list_restored_volumes(plan: ClusterPlan) -> set[str]:
     return {found.name for stack, name in names if (found := find_volume(plan.image.state, stack, name))}
 
 
-def _end_runs(draft: Draft) -> None:
+def _end_unfinished_runs(draft: Draft) -> None:
     """End all unfinished job, pipeline and backup runs, and skip the scheduled runs that were missed.
 
     The lost cluster probably finished these runs after it saved its state, and started the ones that were due.
@@ -110,7 +112,7 @@ def _end_runs(draft: Draft) -> None:
         draft.put(replace(pipeline, scheduled_until_s=draft.time_s))
     for _, build in sorted(state.pipeline_runs.items()):
         if not build.status.ended:
-            pipeline_run.end_as(draft, build, PipelineRunStatus.CANCELED, _INTERRUPTED)
+            pipeline_run.end_with_status(draft, build, PipelineRunStatus.CANCELED, _INTERRUPTED)
     for _, schedule in sorted(state.backup_schedules.items()):
         draft.put(replace(schedule, running=None, scheduled_until_s=draft.time_s))
 
@@ -121,7 +123,7 @@ def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
     Only the replicated state changes; no files are touched.
     """
     before = plan.image.state
-    needed = {each.name for stack in list_stacks(before) for each in list_captured_volumes(before, stack)}
+    needed = {each.name for stack in list_covered_stacks(before) for each in list_volumes_to_back_up(before, stack)}
     needed |= list_restored_volumes(plan) | {each.spec.volume for each in before.backup_schedules.values()}
     for _, copy in sorted(draft.state.live_copies.items()):
         if (owner := draft.state.volumes.get(copy.volume)) is None or owner.node_id != copy.node_id:
@@ -138,10 +140,10 @@ def _suspend_schedules(draft: Draft) -> None:
     for _, schedule in sorted(draft.state.backup_schedules.items()):
         draft.put(replace(schedule, spec=replace(schedule.spec, suspended=True)))
     message = f"{REHEARSAL}: scheduled jobs, backups, notifications and outbound traffic are suspended"
-    alert.raise_kind(draft, AlertKind.REHEARSAL, "", Severity.INFO, "cluster", message)
+    alert.raise_alert_of_kind(draft, AlertKind.REHEARSAL, "", Severity.INFO, "cluster", message)
 
 
-def merge_labels(state: State) -> dict[str, str]:
+def merge_lost_node_labels(state: State) -> dict[str, str]:
     """Merge the labels of all lost nodes for the single node that replaces them.
 
     If nodes have different values for a label, the first node by ID wins. Hivemind's own labels can reserve a node for

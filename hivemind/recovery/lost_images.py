@@ -10,7 +10,7 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.backups.images import load_images, reload_images
+from runtime.backups.images import load_images, restore_lost_images
 from runtime.backups.repository.repository import Repository
 from runtime.registry.content import Content
 from runtime.registry.garbage_collection import is_ready
@@ -42,7 +42,7 @@ class LostImageReloader:
             self.is_loading = True
             try:
                 keys = list(fsm.state.cluster_images)
-                is_complete = await reload_images(fsm, self._proposer, self._node_id, keys, self._load)
+                is_complete = await restore_lost_images(fsm, self._proposer, self._node_id, keys, self._load)
             finally:
                 self.is_loading = False
             if is_complete:

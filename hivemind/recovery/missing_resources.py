@@ -14,7 +14,7 @@ from typing import TypeVar
 from msgspec import Struct
 from nacl.exceptions import CryptoError
 
-from consensus.model.affinity import Term, parse_affinity
+from consensus.model.affinity import AffinityTerm, parse_affinity
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.namespace import DEFAULT, short
@@ -22,7 +22,7 @@ from consensus.model.secret import Secret
 from consensus.model.versions import version_id
 from consensus.model.volume import FOLDER_IMAGES, Volume
 from consensus.queries.backups.recovery import find_recovery, format_archive_restore
-from consensus.queries.backups.stack_backups import list_stacks, list_uncovered
+from consensus.queries.backups.stack_backups import list_covered_stacks, list_uncovered
 from consensus.queries.security import sealed
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
@@ -44,20 +44,20 @@ def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[M
     """List the data, images, labels and taints that existed only on nodes other than `remaining`."""
     for _, volume in _list_persistent_rows(state, state.volumes):
         if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
-            yield _describe_volume(state, volume)
+            yield _describe_missing_volume(state, volume)
     for _, image in _list_persistent_rows(state, state.cluster_images):
         version = image.current
         if version is not None and not any(holder in remaining for holder in version.holders):
-            lack = _describe_image(image, version)
+            lack = _describe_missing_image(image, version)
             automatic = "hivemind image held    # it is reloaded automatically from the backup repository"
             yield lack if state.backup_policy is None else MissingResource(lack.what, automatic)
     for _, node in sorted(state.nodes.items()):
         if node.id in remaining:
             continue
         if labels := [f"{key}={value}" for key, value in sorted(node.labels.items())]:
-            yield MissingResource(f"the labels of node {node.id}", _command("node label NODE", *labels))
+            yield MissingResource(f"the labels of node {node.id}", _format_hivemind_command("node label NODE", *labels))
         if taints := [f"{t.key}={t.value}:{t.effect}" if t.value else f"{t.key}:{t.effect}" for t in node.taints]:
-            yield MissingResource(f"the taints of node {node.id}", _command("node taint NODE", *taints))
+            yield MissingResource(f"the taints of node {node.id}", _format_hivemind_command("node taint NODE", *taints))
 
 
 def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[str]) -> Iterator[MissingResource]:
@@ -66,39 +66,39 @@ def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[st
         if volume.is_bound and volume.node_id is not None and name not in volumes:
             if volume.type == "local" and find_recovery(state, volume, without_node=True, is_outdated=True) is None:
                 what = f"the data of volume {short(name)} in namespace {volume.namespace}, which has no complete backup"
-                reset = _command("volume reset", short(name), namespace=volume.namespace)
+                reset = _format_hivemind_command("volume reset", short(name), namespace=volume.namespace)
                 yield MissingResource(
-                    what, f"{_command('backup ls', volume.namespace)}    # or, to start empty: {reset}"
+                    what, f"{_format_hivemind_command('backup ls', volume.namespace)}    # or, to start empty: {reset}"
                 )
             else:
-                yield _describe_volume(state, volume)
-    for stack in list_stacks(state):
+                yield _describe_missing_volume(state, volume)
+    for stack in list_covered_stacks(state):
         for path in (what for what, _ in list_uncovered(state, stack, read_only=True) if what.startswith("/")):
             yield MissingResource(f"the host path {path} of stack {stack}", f"cp -a YOUR_COPY {shlex.quote(path)}")
     for _, image in sorted(state.cluster_images.items()):
         if image.current is not None and any(digest not in blobs for digest in image.current.blobs):
-            yield _describe_image(image, image.current)
+            yield _describe_missing_image(image, image.current)
     for address in () if state.is_rehearsal else sorted(state.addresses):
         yield MissingResource(
-            f"the floating address {address}, which is suspended", _command("address create", address)
+            f"the floating address {address}, which is suspended", _format_hivemind_command("address create", address)
         )
 
 
-def list_included_paths(state: State, restored: Collection[str]) -> Iterator[MissingResource]:
+def list_unrestored_host_paths(state: State, restored: Collection[str]) -> Iterator[MissingResource]:
     """List the host paths that have backups but are not among the `restored` paths."""
     for stack, row in sorted(state.stack_backups.items()):
         for path in sorted(row.settings.included.difference(restored)):
-            command = _command("backup restore", stack, "--host-path", path, "--only-host-paths")
+            command = _format_hivemind_command("backup restore", stack, "--host-path", path, "--only-host-paths")
             yield MissingResource(f"the host path {path} of stack {stack}, which is restored only on request", command)
 
 
-def list_unplaceable(state: State, labels: Mapping[str, str]) -> Iterator[MissingResource]:
+def list_unplaceable_apps(state: State, labels: Mapping[str, str]) -> Iterator[MissingResource]:
     """List the apps whose node affinity excludes a node with `labels`.
 
     Architecture is ignored, as it is not known yet.
     """
     for name, app in sorted(state.apps.items()):
-        terms: Sequence[Term] = ()
+        terms: Sequence[AffinityTerm] = ()
         # An app with an invalid constraint did not run before, either.
         with suppress(ValueError):
             terms = parse_affinity(app.spec.node_affinity or "")
@@ -109,24 +109,24 @@ def list_unplaceable(state: State, labels: Mapping[str, str]) -> Iterator[Missin
             )
 
 
-def _describe_image(image: ClusterImage, version: ImageVersion) -> MissingResource:
+def _describe_missing_image(image: ClusterImage, version: ImageVersion) -> MissingResource:
     what = f"image {image.name} in namespace {image.namespace}"
     if image.name.startswith(FOLDER_IMAGES):
         return MissingResource(what, "hivemind stack deploy    # in the project's folder")
     if version.made_from:
-        build = _command("image build -t", image.name, "FOLDER", namespace=image.namespace)
+        build = _format_hivemind_command("image build -t", image.name, "FOLDER", namespace=image.namespace)
         return MissingResource(what, f"{build}    # for a stack: hivemind stack deploy")
-    return MissingResource(what, _command("image push", image.name, namespace=image.namespace))
+    return MissingResource(what, _format_hivemind_command("image push", image.name, namespace=image.namespace))
 
 
-def _describe_volume(state: State, volume: Volume) -> MissingResource:
+def _describe_missing_volume(state: State, volume: Volume) -> MissingResource:
     name = short(volume.name)
     what = f"the data of volume {name} in namespace {volume.namespace}, which was on node {volume.node_id}"
     if volume.type == "hostpath":
         return MissingResource(
             f"{what} in {volume.path}", f"hivemind daemon --name {volume.node_id}    # on a machine with it"
         )
-    command = partial(_command, namespace=volume.namespace)
+    command = partial(_format_hivemind_command, namespace=volume.namespace)
     recovery = find_recovery(state, volume, without_node=True, is_outdated=True)
     remark = f"or, if its machine joins again: {command('volume kept', 'ls')}"
     from_file = command("volume restore", name, "FILE", "--node", "NODE")
@@ -138,7 +138,7 @@ def _describe_volume(state: State, volume: Volume) -> MissingResource:
         first = format_archive_restore(recovery.database, volume.namespace)
         remark = f"to the last second of {recovery.source}; {remark}"
     elif recovery.kind == "point":
-        first = _command("backup restore", volume.namespace)
+        first = _format_hivemind_command("backup restore", volume.namespace)
     elif recovery.kind == "files":
         first = command("volume backup-schedule restore", recovery.schedule_name, "--node", "NODE")
     else:
@@ -166,24 +166,26 @@ def list_lost_with_identity(state: State) -> Iterator[MissingResource]:
             yield MissingResource(what, "hivemind cloud ls")
 
 
-def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[MissingResource]:
+def list_undecryptable_values(state: State, member_keys: Sequence[bytes]) -> Iterator[MissingResource]:
     """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot regenerate."""
     lost = {key for key, row in state.data_keys.items() if not _can_decrypt(row.key_sealed, member_keys)}
     for name, secret in _list_persistent_rows(state, state.secrets):
         if state.secret_versions[version_id(name, secret.version)].data_key in lost:
-            command = _command("secret update", short(name), "FILE", namespace=secret.namespace)
+            command = _format_hivemind_command("secret update", short(name), "FILE", namespace=secret.namespace)
             yield MissingResource(f"the value of secret {name}", command)
     for name, row in sorted(state.certificates.items()):
         if row.source == "uploaded" and lost.intersection(row.data_keys):
-            command = _command("certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace)
+            command = _format_hivemind_command(
+                "certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace
+            )
             yield MissingResource(f"the key of certificate {name}", command)
     for user_id, factor in sorted(state.second_factors.items()):
         if factor.is_confirmed and not _can_decrypt(factor.secret_sealed, member_keys):
             what = f"the 2FA secret of user {user_id}, whose recovery codes still work"
-            yield MissingResource(what, _command("totp reset", user_id))
+            yield MissingResource(what, _format_hivemind_command("totp reset", user_id))
     for name, share in sorted(state.volumes.items()):
-        if not all(_can_decrypt(value, member_keys) for value in sealed.list_values(share)):
-            command = _command("volume rm", short(name), namespace=share.namespace)
+        if not all(_can_decrypt(value, member_keys) for value in sealed.list_encrypted_values(share)):
+            command = _format_hivemind_command("volume rm", short(name), namespace=share.namespace)
             yield MissingResource(
                 f"the password of volume {name}", f"{command}    # then create it again; the server keeps the data"
             )
@@ -196,11 +198,13 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Miss
         options = []
         if spec.passphrase_sealed is not None and not _can_decrypt(spec.passphrase_sealed, member_keys):
             options += ["--passphrase-file", "FILE"]
-        if not all(_can_decrypt(value, member_keys) for value in sealed.list_values(spec.target)):
+        if not all(_can_decrypt(value, member_keys) for value in sealed.list_encrypted_values(spec.target)):
             options += ["--s3-access-key-id", "ID", "--s3-secret-key-file", "FILE"]
         if options:
             namespace = DEFAULT if volume is None else volume.namespace
-            command = _command("volume backup-schedule update", short(name), *options, namespace=namespace)
+            command = _format_hivemind_command(
+                "volume backup-schedule update", short(name), *options, namespace=namespace
+            )
             yield MissingResource(f"the keys of backup schedule {name}", command)
 
 
@@ -216,6 +220,6 @@ def _can_decrypt(value: bytes, member_keys: Sequence[bytes]) -> bool:
     return False
 
 
-def _command(words: str, *arguments: str, namespace: str = DEFAULT) -> str:
+def _format_hivemind_command(words: str, *arguments: str, namespace: str = DEFAULT) -> str:
     place = () if namespace == DEFAULT else ("-n", namespace)
     return f"hivemind {words} {shlex.join((*arguments, *place))}"

@@ -24,7 +24,7 @@ from hivemind.recovery.missing_resources import MissingResource, list_lost_with_
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 
-class Replay(Struct, frozen=True):
+class ReplayResult(Struct, frozen=True):
     """The result of replaying a node's Raft log: the state machine, and the entries that could not be applied."""
 
     fsm: StateMachine
@@ -113,7 +113,7 @@ def replay(raft_dir: Path) -> StateMachine:
     return replay_entries(*offline.read(raft_dir)).fsm
 
 
-def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Replay:
+def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> ReplayResult:
     """Apply `entries` on top of `snapshot`, skipping entries that fail.
 
     Raises:
@@ -130,4 +130,4 @@ def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> Repla
                 raise ValueError(fsm.fault)
             failed.append(fsm.failed_entry)
             fsm.skip_failed_entry()
-    return Replay(fsm, failed)
+    return ReplayResult(fsm, failed)

@@ -28,13 +28,13 @@ def collect(config: DaemonConfig) -> dict[str, str]:
         config = replace(config, tls="required")
     defaults = DaemonConfig(data_dir=config.data_dir, advertise=config.advertise)
     return {
-        each.name: _format(value)
+        each.name: _format_setting(value)
         for each in SETTINGS
         if each.name in PORTABLE and (value := getattr(config, each.field)) != getattr(defaults, each.field)
     }
 
 
-def _format(value: object) -> str:
+def _format_setting(value: object) -> str:
     if isinstance(value, RateLimits):
         return f"{value.per_address_per_minute}/minute,{value.per_user_per_hour}/hour"
     if isinstance(value, tuple | frozenset):

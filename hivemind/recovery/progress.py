@@ -49,22 +49,24 @@ def measure_progress(state: State, *, is_loading_images: bool) -> Progress:
     apps: dict[str, list[App]] = {row.stack: [] for row in state.restores.values()}
     for _, app in sorted(state.apps.items()):
         apps.setdefault(app.spec.namespace, []).append(app)
-    stacks = [_measure_stack(state, name, apps[name], is_loading_images) for name in sorted(apps)]
+    stacks = [_measure_stack_progress(state, name, apps[name], is_loading_images) for name in sorted(apps)]
     return Progress(any(node.status is NodeStatus.READY for node in state.nodes.values()), state.is_rehearsal, stacks)
 
 
-def _measure_stack(state: State, name: str, apps: list[App], is_loading_images: bool) -> StackProgress:
+def _measure_stack_progress(state: State, name: str, apps: list[App], is_loading_images: bool) -> StackProgress:
     row = find_newest_restore(state, name)
     if row is not None and not row.status.is_final:
         return StackProgress(name, ": ".join(filter(None, (row.status, row.message))), is_busy=True)
     if row is not None and row.lacks_data:
         return StackProgress(name, f"not restored: {row.message}; {explain_restoring(state, name)}")
-    if problems := [f"{short(app.name)}: {problem}" for app in apps if (problem := _explain_down(state, app))]:
+    if problems := [
+        f"{short(app.name)}: {problem}" for app in apps if (problem := _explain_app_not_running(state, app))
+    ]:
         return StackProgress(name, f"waiting for {'; '.join(problems)}", is_busy=is_loading_images)
-    return StackProgress(name, f"restored{'' if row is None else _describe_data(row)}", is_running=True)
+    return StackProgress(name, f"restored{'' if row is None else _describe_restored_data(row)}", is_running=True)
 
 
-def _explain_down(state: State, app: App) -> str:
+def _explain_app_not_running(state: State, app: App) -> str:
     """Return why an app is not running, or "" if it is.
 
     One serving replica is enough, because the others may need the nodes that were lost.
@@ -75,7 +77,7 @@ def _explain_down(state: State, app: App) -> str:
     return tasks[0].placement_message or tasks[0].message or "starting"
 
 
-def _describe_data(row: Restore) -> str:
+def _describe_restored_data(row: Restore) -> str:
     if not row.is_swapped or not row.volumes:
         return ""
     parts = [f"database {each.app} as of {format_time(each.until_s)}" for each in row.volumes if each.until_s]

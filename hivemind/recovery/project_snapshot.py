@@ -12,7 +12,9 @@ from runtime.volumes.backups.retries import StoreUnavailable
 from runtime.volumes.backups.store import StoreError
 
 
-async def add_project(repository: Repository, point: RecoveryPoint, contents: bytes) -> tuple[RecoveryPoint, str]:
+async def add_project_snapshot(
+    repository: Repository, point: RecoveryPoint, contents: bytes
+) -> tuple[RecoveryPoint, str]:
     """Write the project snapshot, and return the updated recovery point and a warning or "".
 
     Hivemind's own restores do not need the snapshot, so most errors only produce the warning. Raises StoreUnavailable.

@@ -16,20 +16,25 @@ from msgspec import Struct
 
 from consensus.model.namespace import qualified
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, list_expired
-from consensus.queries.backups.restores import may_prune
-from consensus.queries.backups.stack_backups import get_stack_backup, is_covered, list_points_in_use, list_workloads
+from consensus.queries.backups.restores import may_prune_recovery_points
+from consensus.queries.backups.stack_backups import (
+    get_stack_backup,
+    is_covered_by_policy,
+    list_points_in_use,
+    list_workloads,
+)
 from consensus.queries.volumes.copy_records import list_live_copies
 from consensus.store.state import State
-from hivemind.backups.retention import list_protected
+from hivemind.backups.retention import list_protected_points
 from runtime.backups.clusters import saved_states
-from runtime.backups.clusters.incarnations import ALIVE_S, format_time, list_current
+from runtime.backups.clusters.incarnations import ALIVE_S, format_time, list_current_clusters
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
 from runtime.backups.repository.expiry import require_intact
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.manifests import PointListing
-from runtime.backups.repository.repository import PROBE_PREFIX, Repository, Unlisted
-from runtime.backups.repository.wal import WAL, list_snapshots, remove_stack_wal, select_bases
-from runtime.databases.catalog import Catalog, Chunk, Damage, Entry, History, parse_damage, parse_entry
+from runtime.backups.repository.repository import PROBE_PREFIX, OrphanOrDamagedPoint, Repository
+from runtime.backups.repository.wal import WAL, list_snapshots, remove_stack_wal, select_base_backups
+from runtime.databases.catalog import Catalog, Chunk, DamageMarker, Entry, History, parse_damage, parse_entry
 from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import StoreError
 
@@ -63,9 +68,9 @@ async def prune_repository(
         ValueError: `delete` contains an unknown recovery point.
     """
     listing = await repository.list_points() if delete else PointListing([], {})
-    points: list[RecoveryPoint | Unlisted] = [*listing.points]
+    points: list[RecoveryPoint | OrphanOrDamagedPoint] = [*listing.points]
     if not {each.id for each in points}.issuperset(delete):
-        points += await repository.find_unlisted()
+        points += await repository.find_orphans_and_damaged()
     if pinned := next((each for each in points if each.id in delete and each.id in listing.pinned), None):
         raise PointPinned(pinned.name, pinned.id)
     if unknown := set(delete).difference(each.id for each in points):
@@ -77,7 +82,7 @@ async def prune_repository(
         # Stop, because a cluster whose state is unreadable might be restoring another cluster's recovery points.
         raise RepositoryDamaged("; ".join(f"cluster {name}: {error}" for name, error in errors.items()))
     prunes, in_use = [], set[str]()
-    for cluster in list_current(found):
+    for cluster in list_current_clusters(found):
         _, image = await saved_states.read_state(repository, cluster.lineage.id, cluster.times_s[0])
         own = Repository(repository.location, repository.key, cluster.lineage.id)
         in_use.update(list_points_in_use(image.state))
@@ -91,7 +96,7 @@ async def prune_repository(
         reason = f"a restore has replaced it, and it last saved its state at {format_time(cluster.times_s[0])}"
         yield PruneResult(cluster=cluster.lineage.id, message=f"not pruned: {reason}")
     for point in (each for each in points if each.id in delete):
-        if point.incarnation in current and not isinstance(point, Unlisted):
+        if point.incarnation in current and not isinstance(point, OrphanOrDamagedPoint):
             continue
         if not dry_run:
             await repository.remove_point(point)
@@ -133,7 +138,9 @@ class _ClusterPrune:
         named = [each for each in listing.points if each.id in self._delete]
         points = [each for each in listing.points if each.id not in self._delete]
         keep, message = self._choose_retention(stack)
-        protect = list_protected(state, stack, points, saved_s) | {each.id for each in points if each.at_s >= saved_s}
+        protect = list_protected_points(state, stack, points, saved_s) | {
+            each.id for each in points if each.at_s >= saved_s
+        }
         protect |= listing.pinned | in_use
         expired, freed_bytes = [each.id for each in list_expired(points, keep) if each.id not in protect], 0
         if not self._is_dry:
@@ -163,12 +170,12 @@ class _ClusterPrune:
 
     def _choose_retention(self, stack: str) -> tuple[PointRetention, str]:
         """Return the retention policy for a stack, and a message that explains why nothing expires, if so."""
-        if (policy := self.state.backup_policy) is None or not is_covered(self.state, stack):
+        if (policy := self.state.backup_policy) is None or not is_covered_by_policy(self.state, stack):
             return (
                 _KEEP_ALL,
                 "the stack was deleted, or is newer than the saved state; only --delete deletes its points",
             )
-        if not may_prune(self.state, stack, self._saved_s):
+        if not may_prune_recovery_points(self.state, stack, self._saved_s):
             return _KEEP_ALL, "nothing expires during a restore, and for a day afterwards"
         return policy.settings.keep, ""
 
@@ -176,7 +183,7 @@ class _ClusterPrune:
         for volume in await self.repository.open_folder(WAL, stack).list_folders():
             # List the WAL first, so that no base backup is listed without its recovery point.
             names = await (folder := self.repository.open_folder(WAL, stack, volume)).list_sizes()
-            bases = select_bases(list_snapshots(await self.repository.list_all_points(stack), volume))
+            bases = select_base_backups(list_snapshots(await self.repository.list_all_points(stack), volume))
             lines = {each.line for each in list_live_copies(self.state, qualified(stack, volume))}
             await folder.remove_many(
                 await trio.to_thread.run_sync(list_expired_wal, names, bases, lines, self._saved_s)
@@ -193,7 +200,7 @@ class _ClusterPrune:
             needed = {digest for point in points for digest in point.image_blobs}
             versions = (each for row in self.state.cluster_images.values() for each in row.versions)
             needed.update(digest for each in versions for digest in each.blobs)
-            await ImageBlobs(repository).require_listed(points)
+            await ImageBlobs(repository).require_blobs_present(points)
             await (await BlobFolder.open(repository)).remove(unused, needed)
             await saved_states.prune_states(repository, [point.at_s for point in points])
         except StoreError as error:
@@ -212,7 +219,7 @@ def list_expired_wal(
     """
     damaged = (each.entry for each in filter(None, map(parse_damage, names)))
     catalog = Catalog(filter(None, map(parse_entry, names)), bases, damaged)
-    expired: list[Entry | Damage] = []
+    expired: list[Entry | DamageMarker] = []
     for history in catalog.histories:
         chunks = (each for each in catalog.list_entries(history) if isinstance(each, Chunk))
         has_ended = (
@@ -220,5 +227,7 @@ def list_expired_wal(
             and (max((each.until_ms for each in chunks), default=0) or math.inf) < saved_s * 1000
         )
         listed = catalog.list_expired(History(history.owner, "", "") if has_ended else history)
-        expired += (each for each in listed if (each.entry if isinstance(each, Damage) else each).history == history)
+        expired += (
+            each for each in listed if (each.entry if isinstance(each, DamageMarker) else each).history == history
+        )
     return [each.name for each in expired]

@@ -14,11 +14,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from consensus.raft.offline import StoppedLog, open_stopped
+from consensus.raft.offline import StoppedLog, open_stopped_log
 from consensus.raft.record import REGULAR
 from consensus.replica import snapshot
 from consensus.replica.failed_entry import FailedEntry
-from consensus.replica.row_repair import DROPPABLE_TABLES, find_key, remove_row
+from consensus.replica.row_repair import DROPPABLE_TABLES, find_row_key, remove_row
 from hivemind.recovery.offline import find_raft_dir, replay_entries
 
 _CATCH_UP_NOTE = "the node gets the rest from the others"
@@ -34,7 +34,7 @@ class Position(Struct, frozen=True):
         return f"{self.index}:{self.term}"
 
 
-class Repair(Struct, frozen=True, kw_only=True):
+class RepairResult(Struct, frozen=True, kw_only=True):
     """The result of a repair on one node.
 
     Attributes:
@@ -61,7 +61,7 @@ def explain_failed_entry(entry: FailedEntry, data_dir: Path) -> str:
     )
 
 
-def skip_entries(data_dir: Path, indexes: Sequence[int]) -> Repair:
+def skip_entries(data_dir: Path, indexes: Sequence[int]) -> RepairResult:
     """Replace log entries that cannot be applied, and any retries of their commands, with empty entries.
 
     Raises:
@@ -69,7 +69,7 @@ def skip_entries(data_dir: Path, indexes: Sequence[int]) -> Repair:
         StorageError, OSError
     """
     raft_dir = find_raft_dir(data_dir)
-    with open_stopped(raft_dir) as log:
+    with open_stopped_log(raft_dir) as log:
         failed = replay_entries(log.snapshot, log.entries).failed
         chosen = [entry for entry in failed if entry.index in indexes]
         commands = {entry.index for entry in log.entries if entry.command[:1] == REGULAR}
@@ -78,19 +78,19 @@ def skip_entries(data_dir: Path, indexes: Sequence[int]) -> Repair:
             if index in commands:
                 others = ", ".join(str(entry.index) for entry in failed) or "none"
                 raise ValueError(f"entry {index} can be applied, so it stays; the entries that fail here: {others}")
-            notes.append(_explain_absence(log, index))
+            notes.append(_explain_nothing_to_skip(log, index))
         ids = {entry.command_id for entry in chosen} - {None}
         skipped = [entry for entry in failed if entry in chosen or entry.command_id in ids]
         left = [entry for entry in failed if entry not in skipped]
         if not skipped:
-            return Repair(message="\n".join(notes), failed=left)
+            return RepairResult(message="\n".join(notes), failed=left)
         copy = _back_up_raft_dir(log, raft_dir, f"skip-{skipped[0].index}")
         log.replace_with_no_ops({entry.index for entry in skipped})
     lines = [f"Skipped entry {entry.index} ({entry.command})." for entry in skipped]
-    return Repair(message="\n".join((*lines, *notes)), copy=copy, failed=left)
+    return RepairResult(message="\n".join((*lines, *notes)), copy=copy, failed=left)
 
 
-def _explain_absence(log: StoppedLog, index: int) -> str:
+def _explain_nothing_to_skip(log: StoppedLog, index: int) -> str:
     if index > log.last_index:
         return f"Nothing to do for entry {index}: the log ends at {log.last_index}, and {_CATCH_UP_NOTE}."
     if log.snapshot is not None and index <= log.snapshot.header.index:
@@ -98,7 +98,7 @@ def _explain_absence(log: StoppedLog, index: int) -> str:
     return f"Nothing to do for entry {index}: it has no command, or was skipped before."
 
 
-def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repair:
+def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> RepairResult:
     """Remove a row from the state as of the committed entry `at`, by default this node's latest one.
 
     Raises:
@@ -106,7 +106,7 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
         StorageError, OSError
     """
     raft_dir = find_raft_dir(data_dir)
-    with open_stopped(raft_dir) as log:
+    with open_stopped_log(raft_dir) as log:
         index = log.committed_index if at is None else at.index
         snapshot_index = 0 if log.snapshot is None else log.snapshot.header.index
         if index < snapshot_index:
@@ -120,21 +120,21 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
                 raise ValueError(
                     f"--at: entry {index} is of term {term} here: expected the value that the first node printed"
                 )
-            return Repair(message=f"Nothing to do: the log does not have entry {at}, and {_CATCH_UP_NOTE}.")
+            return RepairResult(message=f"Nothing to do: the log does not have entry {at}, and {_CATCH_UP_NOTE}.")
         replayed = replay_entries(log.snapshot, (entry for entry in log.entries if entry.index <= index))
         if replayed.failed:
             raise ValueError(explain_failed_entry(replayed.failed[0], data_dir))
         image = snapshot.decode(replayed.fsm.freeze()())
         position = Position(index, term)
         is_repeated = index == snapshot_index and (at is not None or log.first_index < index)
-        if is_repeated and table in DROPPABLE_TABLES and find_key(image, table, key) is None:
+        if is_repeated and table in DROPPABLE_TABLES and find_row_key(image, table, key) is None:
             # An earlier run may have been interrupted after writing the snapshot but before updating the log.
             log.replace_state(index, snapshot.encode(image))
-            return Repair(message=f"Nothing to do: {table} has no row {key!r} any more.", position=position)
+            return RepairResult(message=f"Nothing to do: {table} has no row {key!r} any more.", position=position)
         changed = remove_row(image, table, key)
         copy = _back_up_raft_dir(log, raft_dir, f"drop-{index}")
         log.replace_state(index, snapshot.encode(changed))
-    return Repair(message=f"Dropped {key!r} from {table}.", copy=copy, position=position)
+    return RepairResult(message=f"Dropped {key!r} from {table}.", copy=copy, position=position)
 
 
 def _back_up_raft_dir(log: StoppedLog, raft_dir: Path, repair: str) -> Path:

@@ -20,7 +20,7 @@ from consensus.replica.restoring import restore_image
 from consensus.store.state import State
 from hivemind.interruptible import run_interruptible
 from hivemind.lifecycle import post_join
-from hivemind.lifecycle.cluster_init import Founding, init_cluster
+from hivemind.lifecycle.cluster_init import ClusterInitResult, init_cluster
 from hivemind.lifecycle.post_join import StartFromBackup
 from hivemind.peer.identity import Identity
 from hivemind.recovery import backup_file
@@ -28,7 +28,7 @@ from hivemind.recovery.missing_resources import (
     MissingResource,
     list_lost_with_identity,
     list_lost_with_nodes,
-    list_unreadable,
+    list_undecryptable_values,
 )
 
 
@@ -95,12 +95,16 @@ def restore(
     if (data_dir / "identity").exists():
         raise ValueError(f"{data_dir} already has a node: expected an empty directory")
     member_keys = () if key_from is None else Identity.load_copy(key_from).member_keys
-    new = make_cluster(replace(image, index=backup.header.index), node_id, member_keys, reset_admin=reset_admin)
+    new = bootstrap_from_backup(
+        replace(image, index=backup.header.index), node_id, member_keys, reset_admin=reset_admin
+    )
     write_node(new, data_dir, term=backup.header.term + 1, labels={})
-    return summarize(new, backup_file.find_date_s(image), list_lost_with_nodes(image.state, remaining=()))
+    return summarize_restore(
+        new, backup_file.find_backup_time_s(image), list_lost_with_nodes(image.state, remaining=())
+    )
 
 
-def make_cluster(
+def bootstrap_from_backup(
     image: snapshot.StateSnapshot,
     node_id: str,
     member_keys: tuple[bytes, ...],
@@ -131,7 +135,7 @@ def write_node(new: NewCluster, data_dir: Path, *, term: int, labels: dict[str, 
     new.identity.save(data_dir)
 
 
-def summarize(new: NewCluster, date_s: float, lost: Iterable[MissingResource]) -> RestoreSummary:
+def summarize_restore(new: NewCluster, date_s: float, lost: Iterable[MissingResource]) -> RestoreSummary:
     return RestoreSummary(
         cluster=new.identity.cluster_id,
         previous_cluster=new.previous.id,
@@ -142,12 +146,12 @@ def summarize(new: NewCluster, date_s: float, lost: Iterable[MissingResource]) -
         users=len(new.image.state.users),
         admin_password=new.admin_password,
         network=new.previous.network,
-        unreadable=list(list_unreadable(new.before, new.identity.member_keys)),
+        unreadable=list(list_undecryptable_values(new.before, new.identity.member_keys)),
         lacks=[*lost, *list_lost_with_identity(new.before)],
     )
 
 
-async def _bootstrap(node_id: str, member_keys: tuple[bytes, ...]) -> Founding:
+async def _bootstrap(node_id: str, member_keys: tuple[bytes, ...]) -> ClusterInitResult:
     hasher = Argon2Hasher()
     return await init_cluster(
         node_id, admin_password=None, hash_password=hasher.hash, now_s=time.time(), member_keys=member_keys

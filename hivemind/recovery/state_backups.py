@@ -14,22 +14,26 @@ from consensus.commands import RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.backups.stack_backups import compute_due_s, explain_exposure, is_covered
-from consensus.replica.background_proposals import retry_until_committed, try_commands
+from consensus.queries.backups.stack_backups import (
+    compute_next_backup_s,
+    explain_exposed_repository,
+    is_covered_by_policy,
+)
+from consensus.replica.background_proposals import retry_until_committed, try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery import user_changes
 from runtime.backups.clusters import saved_states
-from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, describe_duplicate
+from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, find_duplicate_cluster
 from runtime.backups.clusters.saved_states import Incarnation, Lineage, SavedState
 from runtime.backups.images import prune_images, store_images
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
 from runtime.registry.content import Content
 from runtime.registry.garbage_collection import is_orphaned
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
@@ -74,29 +78,29 @@ class StateBackups:
     async def lead(self, _term: int) -> None:
         """Run until cancelled, restarting whenever the backup policy's repository or credentials change."""
         while True:
-            access = self._get_access()
+            access = self._get_repository_access()
             async with trio.open_nursery() as nursery:
                 if access is None:
                     await self._set_alert(AlertKind.TARGET_SHARED, _STATE, None)
                     for subject in (_STATE, _IMAGES, _PRUNING):
                         await self._set_alert(AlertKind.BACKUP_FAILED, subject, None)
                 else:
-                    nursery.start_soon(keep_running, "state", self._back_up_state_forever)
-                    nursery.start_soon(keep_running, "images", self._back_up_images_forever)
-                    nursery.start_soon(keep_running, "retention", self._prune_forever)
-                    nursery.start_soon(keep_running, "other clusters", self._watch_for_duplicate_clusters)
-                    nursery.start_soon(keep_running, "saved states", self._watch_states)
-                await self._fsm.watch.wait_until(partial(self._has_other_access, access))
+                    nursery.start_soon(run_with_restarts, "state", self._back_up_state_forever)
+                    nursery.start_soon(run_with_restarts, "images", self._back_up_images_forever)
+                    nursery.start_soon(run_with_restarts, "retention", self._prune_forever)
+                    nursery.start_soon(run_with_restarts, "other clusters", self._watch_for_duplicate_clusters)
+                    nursery.start_soon(run_with_restarts, "saved states", self._watch_for_missing_states)
+                await self._fsm.watch.wait_until(partial(self._has_repository_changed, access))
                 nursery.cancel_scope.cancel()
 
-    def _get_access(self) -> object:
+    def _get_repository_access(self) -> object:
         policy = self._fsm.state.backup_policy
         return None if policy is None else policy.access
 
-    def _has_other_access(self, access: object) -> bool:
-        return self._get_access() != access
+    def _has_repository_changed(self, access: object) -> bool:
+        return self._get_repository_access() != access
 
-    def _find_request(self) -> int:
+    def _find_requested_upload(self) -> int:
         """Return the number of the upload that `backup run` is waiting for, or 0 if there is none."""
         policy = self._fsm.state.backup_policy
         return policy.uploads.requested if policy and policy.uploads.requested > policy.uploads.handled else 0
@@ -106,28 +110,30 @@ class StateBackups:
         return Lineage.of(self._fsm.state.cluster)
 
     async def _back_up_state_forever(self) -> None:
-        before, self._due_s = user_changes.select_declared(self._fsm.state), -math.inf
+        before, self._due_s = user_changes.select_user_declared_tables(self._fsm.state), -math.inf
         while True:
-            now, request = user_changes.select_declared(self._fsm.state), self._find_request()
-            if exposure := explain_exposure(self._fsm.state):
-                await self._report_pause(exposure, request)
+            now, request = user_changes.select_user_declared_tables(self._fsm.state), self._find_requested_upload()
+            if exposure := explain_exposed_repository(self._fsm.state):
+                await self._report_backups_paused(exposure, request)
             elif request or trio.current_time() >= self._due_s or user_changes.has_changed(before, now):
                 self._due_s = trio.current_time() + SAVE_INTERVAL_S
-                if error := await self._attempt(_STATE, "the cluster state cannot be backed up", self._save_state):
+                if error := await self._try_and_update_alert(
+                    _STATE, "the cluster state cannot be backed up", self._save_state
+                ):
                     self._due_s = -math.inf
                 await retry_until_committed(self._proposer, RecordStateUpload(request, error))
             before = now
             with trio.move_on_after(BATCH_INTERVAL_S):
-                await self._fsm.watch.wait_until(self._find_request)
+                await self._fsm.watch.wait_until(self._find_requested_upload)
 
-    async def _report_pause(self, reason: str, request: int) -> None:
+    async def _report_backups_paused(self, reason: str, request: int) -> None:
         self._due_s = -math.inf
         await self._set_alert(AlertKind.BACKUP_FAILED, _STATE, Problem(Severity.WARNING, "cluster", reason))
         if (policy := self._fsm.state.backup_policy) is not None and (request or policy.uploads.error != reason):
             await retry_until_committed(self._proposer, RecordStateUpload(request, reason))
 
     async def _save_state(self) -> None:
-        if exposure := explain_exposure(self._fsm.state):
+        if exposure := explain_exposed_repository(self._fsm.state):
             raise StoreError(exposure)
         # Read the state and the keys together, because a key rotation could otherwise come between them.
         encode, keys, at_s = self._fsm.image(), tuple(self._member_keys.all), clock.now_s()
@@ -138,7 +144,9 @@ class StateBackups:
     async def _back_up_images_forever(self) -> None:
         while True:
             images = self._fsm.state.cluster_images
-            error = await self._attempt(_IMAGES, "the cluster's images cannot be backed up", self._save_images)
+            error = await self._try_and_update_alert(
+                _IMAGES, "the cluster's images cannot be backed up", self._save_images
+            )
             await trio.sleep(BATCH_INTERVAL_S)
             with trio.move_on_after(REPOSITORY_CHECK_INTERVAL_S if error else SAVE_INTERVAL_S):
                 await self._fsm.wait_for_change(cluster_images=images)
@@ -151,7 +159,7 @@ class StateBackups:
     async def _prune_forever(self) -> None:
         while True:
             await trio.sleep(SAVE_INTERVAL_S)
-            await self._attempt(_PRUNING, "old cluster states and images cannot be deleted", self._prune)
+            await self._try_and_update_alert(_PRUNING, "old cluster states and images cannot be deleted", self._prune)
 
     async def _prune(self) -> None:
         repository, backups, images = self._open(), self._fsm.state.stack_backups, self._fsm.state.cluster_images
@@ -169,42 +177,45 @@ class StateBackups:
         # Do not prune during a backup, whose recovery point is not listed yet, or while a failed upload may still be
         # resumed.
         state = self._fsm.state
-        if not any(row.running or _is_retried(state, row) for row in backups.values()):
-            await ImageBlobs(repository).require_listed(points)
+        if not any(row.running or _will_backup_be_retried(state, row) for row in backups.values()):
+            await ImageBlobs(repository).require_blobs_present(points)
             await prune_images(repository, self._content, is_needed)
 
     async def _watch_for_duplicate_clusters(self) -> None:
         while True:
             try:
-                problem = describe_duplicate(self._get_lineage(), await self._list_others(), clock.now_s())
+                problem = find_duplicate_cluster(self._get_lineage(), await self._list_other_clusters(), clock.now_s())
             except StoreError as error:
                 # No alert here: the upload tasks already raise one for an unreachable repository.
                 log.info("other_clusters_not_checked", reason=str(error))
             else:
-                if problem is not None and AlertKind.TARGET_SHARED.id_of(_STATE) not in self._fsm.state.alerts:
+                if (
+                    problem is not None
+                    and AlertKind.TARGET_SHARED.get_lifecycle_id(_STATE) not in self._fsm.state.alerts
+                ):
                     # Upload a new state, so that the other cluster sees that this one is running.
                     self._due_s = -math.inf
                 await self._set_alert(AlertKind.TARGET_SHARED, _STATE, problem)
             await trio.sleep(REPOSITORY_CHECK_INTERVAL_S)
 
-    async def _watch_states(self) -> None:
+    async def _watch_for_missing_states(self) -> None:
         while True:
             await trio.sleep(REPOSITORY_CHECK_INTERVAL_S)
             try:
                 repository = self._open()
-                if not await saved_states.list_times_s(repository, repository.incarnation, exact=False):
+                if not await saved_states.list_state_times_s(repository, repository.incarnation, exact=False):
                     self._due_s = -math.inf
             except StoreError as error:
                 # No alert here: the upload tasks already raise one for an unreachable repository.
                 log.info("saved_states_not_checked", reason=str(error))
 
-    async def _list_others(self) -> list[Incarnation]:
+    async def _list_other_clusters(self) -> list[Incarnation]:
         repository = self._open()
         others = set(await repository.list_incarnations()) - {repository.incarnation}
         found = [await saved_states.read_incarnation(repository, each, exact=False) for each in others]
         return [each for each in found if each is not None]
 
-    async def _attempt(self, subject: str, headline: str, work: Callable[[], Awaitable[None]]) -> str:
+    async def _try_and_update_alert(self, subject: str, headline: str, work: Callable[[], Awaitable[None]]) -> str:
         """Run `work`, and return its error message or "". The second consecutive error raises an alert."""
         try:
             await work()
@@ -220,9 +231,13 @@ class StateBackups:
         return ""
 
     async def _set_alert(self, kind: AlertKind, subject: str, problem: Problem | None) -> None:
-        await try_commands(self._proposer, reconcile_alert(self._fsm.state, kind, subject, problem, clock.now_s()))
+        await try_propose_all(self._proposer, reconcile_alert(self._fsm.state, kind, subject, problem, clock.now_s()))
 
 
-def _is_retried(state: State, row: StackBackup) -> bool:
+def _will_backup_be_retried(state: State, row: StackBackup) -> bool:
     has_failed = row.last is not None and not row.last.report.is_stored and row.failures < _RESUMED_FAILURES
-    return has_failed and is_covered(state, row.stack) and compute_due_s(state, row.stack, clock.now_s()) < math.inf
+    return (
+        has_failed
+        and is_covered_by_policy(state, row.stack)
+        and compute_next_backup_s(state, row.stack, clock.now_s()) < math.inf
+    )

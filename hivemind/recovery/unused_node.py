@@ -37,7 +37,7 @@ def require_unused(data_dir: Path) -> None:
     # Work on a copy: a running daemon locks its files, and must not be stopped until it is known to be unused.
     with tempfile.TemporaryDirectory() as folder:
         state = offline.replay(shutil.copytree(data_dir / "raft", Path(folder, "raft"))).state
-    if uses := _list_uses(state):
+    if uses := _list_nonempty_tables(state):
         raise ValueError(
             f"{data_dir} already has a cluster that is in use ({', '.join(uses)}): expected an empty server. To restore"
             " single stacks into it, use `hivemind backup restore STACK --from LOCATION`. If a restore is running here,"
@@ -45,7 +45,7 @@ def require_unused(data_dir: Path) -> None:
         )
 
 
-def _list_uses(state: State) -> list[str]:
+def _list_nonempty_tables(state: State) -> list[str]:
     tables = (*_USER_TABLES, "nodes") if len(state.nodes) > 1 else _USER_TABLES
     return [f"{name.replace('_', ' ')}: {len(rows)}" for name in tables if (rows := getattr(state, name))]
 

@@ -32,13 +32,15 @@ def _select_all(row: object) -> object:
     return row
 
 
-def select_declared(state: State) -> dict[str, Any]:
+def select_user_declared_tables(state: State) -> dict[str, Any]:
     """Return the fields of the state that can hold user-declared data, by name."""
     return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED_TABLES}
 
 
 def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-    """Return whether two results of `select_declared` differ. Only rows written between the two are compared."""
+    """Return whether two results of `select_user_declared_tables` differ. Only rows written between the two are
+    compared.
+    """
     if before["cluster"] != after["cluster"]:
         return True
     for name in TABLES.keys() - OBSERVED_TABLES:

@@ -16,15 +16,15 @@ from api.stacks import deploy_steps
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.stacks.stack_deploys import find_open_deploy
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.apps.failed_replicas import read_last_lines
 from hivemind.orchestrator.deps import LastLines
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.stacks.stack_deploys import Decision, Step, Wait, abandon, decide
+from hivemind.orchestrator.stacks.stack_deploys import Decision, DeployStep, Wait, decide_deploy_step, roll_back_or_fail
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
@@ -48,9 +48,9 @@ _WATCHED_TABLES = (
     "restores",
 )
 _STEPS = {
-    Step.START: (deploy_steps.start, "its start"),
-    Step.FINISH: (deploy_steps.finish, "its last stage"),
-    Step.ROLL_BACK: (deploy_steps.roll_back, "the rollback"),
+    DeployStep.START: (deploy_steps.start, "its start"),
+    DeployStep.FINISH: (deploy_steps.finish_deploy, "its last stage"),
+    DeployStep.ROLL_BACK: (deploy_steps.roll_back, "the rollback"),
 }
 
 
@@ -88,17 +88,19 @@ class DeployDriver:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
                 rows, stacks = self._fsm.state.stack_deploys, self._fsm.state.list_terms(lookups.OPEN_DEPLOYS)
-                workers.update({stack: (f"stack {stack}", partial(self._drive, stack)) for stack in stacks})
+                workers.update(
+                    {stack: (f"stack {stack}", partial(self._drive_stack_deploy, stack)) for stack in stacks}
+                )
                 await self._fsm.wait_for_change(stack_deploys=rows)
 
-    async def _drive(self, stack: str) -> None:
+    async def _drive_stack_deploy(self, stack: str) -> None:
         await run_decision_loop(self._deps, _WATCHED_TABLES, partial(self.advance, stack))
 
     async def advance(self, stack: str) -> Wait | None:
@@ -107,27 +109,27 @@ class DeployDriver:
         row = find_open_deploy(state, stack)
         if row is None:
             return Wait()
-        decision = await self._decide(state, row)
+        decision = await self._decide_next_step(state, row)
         if isinstance(decision, Wait):
             return decision
-        if isinstance(decision, Step):
+        if isinstance(decision, DeployStep):
             await self._execute(row, decision)
         else:
-            await self._propose(await self._add_last_lines(decision))
+            await self._propose(await self._add_last_log_lines(decision))
         return None
 
-    async def _decide(self, state: State, row: StackDeploy) -> Decision:
-        make = partial(decide, state, row, self._deps.now_s(), self._deps.deploy_watch_s)
+    async def _decide_next_step(self, state: State, row: StackDeploy) -> Decision:
+        make = partial(decide_deploy_step, state, row, self._deps.now_s(), self._deps.deploy_watch_s)
         return make() if len(row.objects.apps) < MIN_APPS_FOR_THREAD else await trio.to_thread.run_sync(make)
 
-    async def _execute(self, row: StackDeploy, step: Step) -> None:
+    async def _execute(self, row: StackDeploy, step: DeployStep) -> None:
         execute, title = _STEPS[step]
         try:
             await execute(self._services, row)
         except Exception as error:
             await self._handle_error(row, step, title, translate(error))
 
-    async def _handle_error(self, row: StackDeploy, step: Step, title: str, error: ApiError) -> None:
+    async def _handle_error(self, row: StackDeploy, step: DeployStep, title: str, error: ApiError) -> None:
         log.info("deploy_step_failed", stack=row.stack, deploy=row.number, step=step.name, reason=error.message)
         if isinstance(error, InternalError):
             raise error
@@ -136,15 +138,15 @@ class DeployDriver:
             return
         # A rejection is final only if nothing changed between the decision and the step.
         state = self._fsm.state
-        if find_open_deploy(state, row.stack) is row and await self._decide(state, row) is step:
+        if find_open_deploy(state, row.stack) is row and await self._decide_next_step(state, row) is step:
             reason = error.message.removesuffix("; nothing was done")
-            await self._propose(abandon(state, row, f"{title} was refused: {reason}"))
+            await self._propose(roll_back_or_fail(state, row, f"{title} was refused: {reason}"))
 
     async def _propose(self, command: AdvanceStackDeploy) -> None:
-        if not (await try_command(self._proposer, command)).is_accepted:
+        if not (await try_propose(self._proposer, command)).is_accepted:
             await trio.sleep(RETRY_S)
 
-    async def _add_last_lines(self, command: AdvanceStackDeploy) -> AdvanceStackDeploy:
+    async def _add_last_log_lines(self, command: AdvanceStackDeploy) -> AdvanceStackDeploy:
         """Add the last log lines of failed replicas to `command`, because the rollback may delete their logs."""
         ids = {replica.container_id for each in command.failures for replica in each.replicas if not replica.last_lines}
         tasks = [task for key in sorted(ids) if (task := self._fsm.state.tasks.get(key)) is not None]

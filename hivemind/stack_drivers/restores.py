@@ -23,18 +23,25 @@ from consensus.outcomes import Refusal
 from consensus.queries.backups.backup_images import list_external_images
 from consensus.queries.backups.restores import map_missing_images
 from consensus.queries.stacks.claims import CLAIM_TABLES
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.stacks.restore_forecast import forecast
-from hivemind.orchestrator.stacks.restores import STOP_LIMIT_S, Decision, Step, decide, fail, postpone
+from hivemind.orchestrator.stacks.restore_forecast import predict_restore
+from hivemind.orchestrator.stacks.restores import (
+    STOP_LIMIT_S,
+    Decision,
+    RestoreStep,
+    decide_restore_step,
+    fail,
+    postpone_or_fail,
+)
 from hivemind.orchestrator.stacks.stack_deploys import Wait
 from hivemind.stack_drivers.deploys import RETRY_S, run_decision_loop
-from runtime.backups.images import reload_images
+from runtime.backups.images import restore_lost_images
 from runtime.container_access import GatewayError
 from runtime.images.node import ENSURE
 from runtime.registry.garbage_collection import COPIES
@@ -80,7 +87,7 @@ class RestoreDriver:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -90,28 +97,28 @@ class RestoreDriver:
                     {
                         (key, trait): (
                             f"restore {key}",
-                            partial(run_decision_loop, self._deps, inputs, partial(self._advance, key)),
+                            partial(run_decision_loop, self._deps, inputs, partial(self._advance_restore, key)),
                         )
                         for trait, inputs in (("open", _WATCHED_TABLES), ("undoable", ("restores", "settings")))
-                        for key in self._fsm.state.get_members(lookups.RESTORES_BY_TRAIT, trait)
+                        for key in self._fsm.state.get_indexed_keys(lookups.RESTORES_BY_TRAIT, trait)
                     }
                 )
                 await self._fsm.wait_for_change(restores=self._fsm.state.restores)
 
-    async def _advance(self, key: str) -> Wait | None:
+    async def _advance_restore(self, key: str) -> Wait | None:
         """Try the restore's next step. Return a Wait if no step is due."""
         if (row := self._fsm.state.restores.get(key)) is None:
             return Wait()
-        decision = await self._decide(self._fsm.state, row)
+        decision = await self._decide_next_step(self._fsm.state, row)
         if isinstance(decision, Wait):
             return decision
-        if isinstance(decision, ReleaseRestore) and clock.CLOCK.is_doubted:
+        if isinstance(decision, ReleaseRestore) and clock.CLOCK.has_unconfirmed_jump:
             return Wait(self._deps.now_s() + clock.UNTRUSTED_CLOCK_POLL_S)
-        if isinstance(decision, PlaceRestore) or decision is Step.STOP:
+        if isinstance(decision, PlaceRestore) or decision is RestoreStep.STOP:
             # After a cluster restore, no node has the stack's images, so reload them. An image that stays lost must not
             # block the data restore.
             images = list_keys(self._fsm.state, "cluster_images", row.stack)
-            await reload_images(
+            await restore_lost_images(
                 self._fsm,
                 self._proposer,
                 self._node_id,
@@ -120,57 +127,65 @@ class RestoreDriver:
             )
         if isinstance(decision, AdvanceRestore) and decision.status is RestoreStatus.SUCCEEDED:
             await self._sync_proxies()
-        await (self._try_step(row, decision) if isinstance(decision, Step) else self._propose(decision))
+        await (self._try_step(row, decision) if isinstance(decision, RestoreStep) else self._propose(decision))
         return None
 
-    async def _decide(self, state: State, row: Restore) -> Decision:
-        return await self._compute(row, partial(decide, state, row, self._deps.now_s(), clock.get_steps()))
+    async def _decide_next_step(self, state: State, row: Restore) -> Decision:
+        return await self._run_in_thread_if_large(
+            row, partial(decide_restore_step, state, row, self._deps.now_s(), clock.get_steps())
+        )
 
-    async def _compute(self, row: Restore, make: Callable[[], T]) -> T:
+    async def _run_in_thread_if_large(self, row: Restore, make: Callable[[], T]) -> T:
         state = self._fsm.state
-        apps = row.contents.objects.apps if row.contents else state.get_members(lookups.IN_NAMESPACE["apps"], row.stack)
+        apps = (
+            row.contents.objects.apps
+            if row.contents
+            else state.get_indexed_keys(lookups.IN_NAMESPACE["apps"], row.stack)
+        )
         return make() if len(apps) < _MIN_APPS_FOR_THREAD else await trio.to_thread.run_sync(make)
 
-    async def _try_step(self, row: Restore, step: Step) -> None:
-        seen = _list_objects(self._fsm.state, row.stack)
+    async def _try_step(self, row: Restore, step: RestoreStep) -> None:
+        seen = _list_stack_object_keys(self._fsm.state, row.stack)
         try:
             await self._execute(row, step)
         except Exception as raised:
             error = translate(raised)
             log.info("restore_step_failed", restore=row.id, step=step.name, reason=error.message)
             # Retry only temporary errors. Any other error ends the restore, so that a stopped stack runs again.
-            is_late = step is Step.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
+            is_late = step is RestoreStep.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
             # Until the stack is stopped, a concurrent deploy may delete one of its objects between this step's planning
             # and its validation.
-            is_outdated = step is not Step.LOAD_IMAGES and _list_objects(self._fsm.state, row.stack) != seen
+            is_outdated = (
+                step is not RestoreStep.LOAD_IMAGES and _list_stack_object_keys(self._fsm.state, row.stack) != seen
+            )
             if (isinstance(error, Unavailable | Timeout) or is_outdated) and not is_late:
                 await trio.sleep(RETRY_S)
-            elif await self._decide(self._fsm.state, row) is step:
+            elif await self._decide_next_step(self._fsm.state, row) is step:
                 await self._propose(fail(row, error.message.removesuffix("; nothing was done")))
 
-    async def _execute(self, row: Restore, step: Step) -> None:
-        if step is Step.LOAD_IMAGES:
+    async def _execute(self, row: Restore, step: RestoreStep) -> None:
+        if step is RestoreStep.LOAD_IMAGES:
             for name, version in map_missing_images(self._fsm.state, row).items():
                 await self._load_image(row, name, version)
-        elif step is Step.STOP:
+        elif step is RestoreStep.STOP:
             # Fetching may have taken hours, so dry-run the swap again. The stack must not be stopped for a swap that
             # would now be rejected.
             await dry_run_swap(make_author_call(self._services, row), row)
-            await self._spread_images(row)
+            await self._pull_images_to_two_nodes(row)
             if obstacle := await self._pull_images(row):
-                waiting = postpone(row, obstacle, self._deps.now_s())
+                waiting = postpone_or_fail(row, obstacle, self._deps.now_s())
                 if isinstance(waiting, Wait):
                     await trio.sleep(_PULL_RETRY_S)
                 else:
                     await self._propose(waiting)
-            elif await self._decide(self._fsm.state, row) is step:
+            elif await self._decide_next_step(self._fsm.state, row) is step:
                 await self._propose(AdvanceRestore(row.id, row.version, RestoreStatus.STOPPING))
         else:
             await commit_swap(make_author_call(self._services, row), row)
 
     async def _pull_images(self, row: Restore) -> str:
         """Pull the images on the nodes where the stack will start. Return an error message if one fails, or ""."""
-        found = await self._compute(row, partial(forecast, self._fsm.state, row))
+        found = await self._run_in_thread_if_large(row, partial(predict_restore, self._fsm.state, row))
         problems = []
 
         async def pull(node_id: str, request: ImageRequest) -> None:
@@ -184,7 +199,7 @@ class RestoreDriver:
                 nursery.start_soon(pull, node_id, request)
         return min(problems, default="")
 
-    async def _spread_images(self, row: Restore) -> None:
+    async def _pull_images_to_two_nodes(self, row: Restore) -> None:
         """Pull all images onto two nodes, for later jobs and failovers.
 
         This is needed when restoring from another repository, which is no longer accessible after the restore.
@@ -227,9 +242,9 @@ class RestoreDriver:
             raise Conflict(f"the recovery point has an invalid image name: {name!r:.200}")
 
     async def _propose(self, command: AnyCommand) -> None:
-        if not (await try_command(self._proposer, command)).is_accepted:
+        if not (await try_propose(self._proposer, command)).is_accepted:
             await trio.sleep(RETRY_S)
 
 
-def _list_objects(state: State, stack: str) -> list[list[str]]:
+def _list_stack_object_keys(state: State, stack: str) -> list[list[str]]:
     return [list_keys(state, table, stack) for table in ("apps", "jobs", "secrets", "config_files", "services")]

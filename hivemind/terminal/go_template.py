@@ -65,7 +65,7 @@ def render_template(template: str, data: Any) -> str:
     """
     prepared = parse_template(template)
     try:
-        return prepared.render(_make_view(data, add_kubernetes_fields(data)))
+        return prepared.render(_wrap_for_template(data, add_kubernetes_fields(data)))
     except TemplateExecutionError as error:
         # The engine's sandbox blocks access to the Python methods of lists and strings.
         is_leaf = isinstance(error, SandboxViolationError)
@@ -84,18 +84,18 @@ def parse_template(template: str) -> Template:
         raise ValueError(f"line {error.line}, column {error.column}: {fault}") from None
 
 
-def _make_view(own: Any, other: Any) -> Any:
+def _wrap_for_template(own: Any, other: Any) -> Any:
     """Wrap `own` for use in a template. `other` is the same value with Kubernetes field names, or None."""
     if isinstance(own, dict):
         others = other if isinstance(other, dict) else {}
-        rest = {name: _make_view(value, None) for name, value in others.items() if name not in own}
-        return _TemplateObject({name: _make_view(value, others.get(name)) for name, value in own.items()}, rest)
+        rest = {name: _wrap_for_template(value, None) for name, value in others.items() if name not in own}
+        return _TemplateObject({name: _wrap_for_template(value, others.get(name)) for name, value in own.items()}, rest)
     if isinstance(own, list):
         pairs = zip(own, other, strict=True) if isinstance(other, list) else ((each, None) for each in own)
-        return [_make_view(*pair) for pair in pairs]
+        return [_wrap_for_template(*pair) for pair in pairs]
     if isinstance(own, str) and isinstance(other, dict):
         text = _StringWithFields(own)
-        text.others = _make_view(other, None)
+        text.others = _wrap_for_template(other, None)
         return text
     return own
 
@@ -104,21 +104,21 @@ def _is_missing(value: Any) -> bool:
     return value is None or value is UNTYPED_NIL or isinstance(value, _MissingValue)
 
 
-def _describe_kind(value: Any) -> str:
+def _describe_value_type(value: Any) -> str:
     kinds = {bool: "true or false", int: "a whole number", float: "a decimal number", dict: "an object", list: "a list"}
     return "nothing" if _is_missing(value) else next((kinds[each] for each in kinds if isinstance(value, each)), "text")
 
 
-def _is_equal(first: Any, second: Any, *others: Any) -> bool:
+def _equals_any(first: Any, second: Any, *others: Any) -> bool:
     """Compare as Go's ``eq`` does. A missing value equals only another missing value."""
-    return any(_is_same(first, each) for each in (second, *others))
+    return any(_are_values_equal(first, each) for each in (second, *others))
 
 
-def _is_same(left: Any, right: Any) -> bool:
+def _are_values_equal(left: Any, right: Any) -> bool:
     if _is_missing(left) or _is_missing(right):
         return _is_missing(left) and _is_missing(right)
-    if _describe_kind(left) != _describe_kind(right) or isinstance(left, dict | list):
-        raise ValueError(f"{_describe_kind(left)} cannot be compared with {_describe_kind(right)}")
+    if _describe_value_type(left) != _describe_value_type(right) or isinstance(left, dict | list):
+        raise ValueError(f"{_describe_value_type(left)} cannot be compared with {_describe_value_type(right)}")
     return bool(left == right)
 
 
@@ -132,7 +132,7 @@ def _index(value: Any, *keys: Any) -> Any:
                 raise ValueError(f"there is no item {key} in a list of {len(value)}")
             value = value[key]
         else:
-            raise ValueError(f"there is no {key!r} in {_describe_kind(value)}")
+            raise ValueError(f"there is no {key!r} in {_describe_value_type(value)}")
     return value
 
 
@@ -146,7 +146,7 @@ def _exists(value: Any, *keys: Any) -> bool:
 
 def _measure_length(value: Any) -> int:
     if not isinstance(value, str | list | dict):
-        raise ValueError(f"{_describe_kind(value)} has no length")
+        raise ValueError(f"{_describe_value_type(value)} has no length")
     return len(value.encode() if isinstance(value, str) else value)
 
 
@@ -160,7 +160,7 @@ def _println(*values: Any) -> str:
 
 def _decode_base64(text: Any) -> str:
     if not isinstance(text, str):
-        raise ValueError(f"expected text, got {_describe_kind(text)}")
+        raise ValueError(f"expected text, got {_describe_value_type(text)}")
     try:
         return base64.b64decode(text, validate=True).decode(errors="replace")
     except binascii.Error:
@@ -169,11 +169,11 @@ def _decode_base64(text: Any) -> str:
 
 _FUNCTIONS: Mapping[str, Callable[..., Any]] = {
     "base64decode": _decode_base64,
-    "eq": _is_equal,
+    "eq": _equals_any,
     "exists": _exists,
     "index": _index,
     "len": _measure_length,
-    "ne": lambda left, right: not _is_same(left, right),
+    "ne": lambda left, right: not _are_values_equal(left, right),
     "printf": _printf,
     "println": _println,
 }

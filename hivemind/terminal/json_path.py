@@ -35,7 +35,7 @@ class _PathExpression(NamedTuple):
     body: Sequence[_PathExpression | str] | None = None
 
 
-def fill_template(template: str, data: Any) -> str:
+def render_jsonpath(template: str, data: Any) -> str:
     r"""Render a JSONPath template, such as ``{range .items[*]}{.metadata.name}{"\n"}{end}``, with `data`.
 
     Raises ValueError for malformed templates and unknown fields.
@@ -43,10 +43,10 @@ def fill_template(template: str, data: Any) -> str:
     texts = _BLOCK.split(template if "{" in template else f"{{{template}}}")
     if any("{" in text or "}" in text for text in texts[::2]):
         raise ValueError(f"expected pairs of braces, got {template!r}")
-    return _render(_parse(enumerate(texts)), data)
+    return _render_template_parts(_parse_template_parts(enumerate(texts)), data)
 
 
-def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
+def evaluate_custom_columns(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
     """Evaluate custom columns such as ``NAME:.metadata.name,IMAGE:.image``. Return each row's cells by header.
 
     Raises ValueError.
@@ -57,10 +57,10 @@ def make_cells(columns: str, rows: Sequence[Any]) -> list[dict[str, str]]:
         if not path:
             raise ValueError(f"expected HEADER:PATH, got {column!r}")
         paths[header] = path.strip("{}")
-    return [{header: _format_text(_find(row, path), ",") for header, path in paths.items()} for row in rows]
+    return [{header: _join_values(_find_path_values(row, path), ",") for header, path in paths.items()} for row in rows]
 
 
-def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_PathExpression | str]:
+def _parse_template_parts(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[_PathExpression | str]:
     """Parse a template from its numbered fragments.
 
     Even numbers are literal text, and odd numbers were in braces.
@@ -73,7 +73,7 @@ def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[
         elif block == "end" and in_range:
             return parts
         elif block.startswith("range "):
-            parts.append(_PathExpression(block.removeprefix("range "), _parse(texts, in_range=True)))
+            parts.append(_PathExpression(block.removeprefix("range "), _parse_template_parts(texts, in_range=True)))
         elif re.fullmatch(r"""(['"]).*\1""", block):
             parts.append(re.sub(r"\\.", lambda match: _ESCAPES.get(match[0], match[0][1]), block[1:-1]))
         else:
@@ -83,25 +83,25 @@ def _parse(texts: Iterator[tuple[int, str]], *, in_range: bool = False) -> list[
     return parts
 
 
-def _render(parts: Sequence[_PathExpression | str], data: Any) -> str:
+def _render_template_parts(parts: Sequence[_PathExpression | str], data: Any) -> str:
     made = ""
     for part in parts:
         if isinstance(part, str):
             made += part
         elif part.body is None:
-            made += _format_text(_find(data, part.path), " ")
+            made += _join_values(_find_path_values(data, part.path), " ")
         else:
-            made += "".join(_render(part.body, item) for item in _find(data, part.path))
+            made += "".join(_render_template_parts(part.body, item) for item in _find_path_values(data, part.path))
     return made
 
 
-def _format_text(values: Sequence[Any], separator: str) -> str:
+def _join_values(values: Sequence[Any], separator: str) -> str:
     return separator.join(
         "" if value is None else value if isinstance(value, str) else json.dumps(value) for value in values
     )
 
 
-def _find(data: Any, path: str) -> list[Any]:
+def _find_path_values(data: Any, path: str) -> list[Any]:
     """Return the values at `path`. Raises ValueError if `data` has no such field."""
     try:
         return _collect_values(data, path)
@@ -124,17 +124,17 @@ def _collect_values(data: Any, path: str) -> list[Any]:
         if step is None:
             raise ValueError(f"expected a path such as .items[0].metadata.name, got {path!r}")
         end = step.end()
-        values = _descend(values, step)
+        values = _apply_path_step(values, step)
     return values
 
 
-def _descend(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
+def _apply_path_step(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
     """Apply one step of a path to each of `values`, and return the results."""
     if step["place"] == "*" or step["name"] == "*":
         return [item for value in values for item in (value.values() if isinstance(value, Mapping) else value or ())]
     if step["path"]:
         items = [item for value in values for item in value or ()]
-        return [item for item in items if _format_text(_collect_values(item, step["path"]), " ") == step["value"]]
+        return [item for item in items if _join_values(_collect_values(item, step["path"]), " ") == step["value"]]
     key: Any = int(step["place"]) if step["place"] else step["key"] or re.sub(r"\\(.)", r"\1", step["name"])
     found = list[Any]()
     for value in values:

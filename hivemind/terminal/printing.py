@@ -13,8 +13,8 @@ import click
 
 from hivemind.terminal.readable import format_age, format_with_unit
 from hivemind.terminal.remarks import warn
-from hivemind.terminal.table import choose_columns, compute_widths, escape_controls, lay_out_row, measure_width
-from hivemind.terminal.terminal_text import measure_columns
+from hivemind.terminal.table import choose_columns, compute_column_widths, escape_controls, lay_out_row, measure_width
+from hivemind.terminal.terminal_text import measure_terminal_width
 
 _UNLIMITED_WIDTH = 2**31 - 1
 _GAP = 2
@@ -58,7 +58,7 @@ def show(
 
 def _print_with_template(output: str, data: Any, headers: bool) -> None:
     """Print `data` in one of kubectl's formats: ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…``."""
-    from hivemind.terminal.json_path import fill_template, make_cells
+    from hivemind.terminal.json_path import evaluate_custom_columns, render_jsonpath
 
     kind, _, chosen = output.partition("=")
     document = {"items": data} if isinstance(data, list) else data
@@ -68,10 +68,10 @@ def _print_with_template(output: str, data: Any, headers: bool) -> None:
 
             click.echo(render_template(chosen, document), nl=False)
         elif kind == "jsonpath":
-            text = fill_template(chosen, document)
+            text = render_jsonpath(chosen, document)
             click.echo(text, nl=not text.endswith("\n"))
         else:
-            rows = make_cells(chosen, data if isinstance(data, list) else [data])
+            rows = evaluate_custom_columns(chosen, data if isinstance(data, list) else [data])
             _print_table(rows, {name: name for row in rows[:1] for name in row}, headers, wide=True)
     except ValueError as error:
         raise click.UsageError(f"-o {kind}: {error}") from None
@@ -112,19 +112,19 @@ def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], 
             [cell if header == "TIME" else format_age(cell, now_s) for header, cell in zip(columns, row, strict=True)]
             for row in cells[1:]
         ]
-    head, *lines = _make_grid(cells, width)
+    head, *lines = _lay_out_table(cells, width)
     # Print in a single write, because a reader such as `head -1` may exit after the first line.
     shown = [click.style(line, bold=True) for line in head] if headers else []
     if shown or lines:
-        _print([*shown, *(line for row in lines for line in row)])
+        _print_lines([*shown, *(line for row in lines for line in row)])
 
 
-def _make_grid(cells: Sequence[Sequence[str]], width: int | None) -> list[list[str]]:
+def _lay_out_table(cells: Sequence[Sequence[str]], width: int | None) -> list[list[str]]:
     """Return the printed lines of each row. If `width` is given, include only the columns that fit."""
     if width is not None:
         kept = choose_columns(cells, width, _GAP)
         cells = [[row[place] for place in kept] for row in cells]
-    widths = compute_widths(cells, None if width is None else width - _GAP * (len(cells[0]) - 1))
+    widths = compute_column_widths(cells, None if width is None else width - _GAP * (len(cells[0]) - 1))
     return [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in cells]
 
 
@@ -135,8 +135,8 @@ def _print_details(data: Mapping[str, Any]) -> None:
     room = None if (width := _get_width()) is None else width - first - _GAP
     for key, value in data.items():
         text = _format_detail(key, value, room)
-        widths = [first, *compute_widths([[text]], room)]
-        _print(["  ".join(line).rstrip() for line in lay_out_row([key, text], widths)])
+        widths = [first, *compute_column_widths([[text]], room)]
+        _print_lines(["  ".join(line).rstrip() for line in lay_out_row([key, text], widths)])
 
 
 def _drop_empty_fields(data: Mapping[str, Any]) -> dict[str, Any]:
@@ -147,15 +147,15 @@ def _format_detail(name: str, value: Any, room: int | None) -> str:
     """Format a field for the detail view: a list of mappings as a table, a mapping as lines, the rest as YAML."""
     if isinstance(value, dict):
         lines = [(key, format_with_unit(key, item)) for key, item in (_drop_empty_fields(value) or value).items()]
-        if all(_is_plain(item) for _, item in lines):
+        if all(_is_scalar_or_flat_list(item) for _, item in lines):
             return "\n".join(f"{escape_controls(key)}: {format_cell(item)}" for key, item in lines)
         return escape_controls(format_yaml(dict(lines)).strip())
     if isinstance(value, list) and value:
-        if all(isinstance(row, dict) and all(map(_is_plain, row.values())) for row in value):
+        if all(isinstance(row, dict) and all(map(_is_scalar_or_flat_list, row.values())) for row in value):
             names = list(dict.fromkeys(key for row in value for key in _drop_empty_fields(row)))
             rows = [[format_cell(format_with_unit(key, row.get(key))) for key in names] for row in value]
             header = [key.removesuffix("_id").replace("_count", "s").replace("_", " ").upper() for key in names]
-            return "\n".join(line for lines in _make_grid([header, *rows], room) for line in lines)
+            return "\n".join(line for lines in _lay_out_table([header, *rows], room) for line in lines)
         if name in _COMMANDS:
             import shlex
 
@@ -165,21 +165,21 @@ def _format_detail(name: str, value: Any, room: int | None) -> str:
     return format_status(value) if name == "status" else format_cell(format_with_unit(name, value))
 
 
-def _is_plain(value: Any) -> bool:
+def _is_scalar_or_flat_list(value: Any) -> bool:
     """Return whether `value` is a scalar or a list of scalars."""
     return not any(isinstance(item, dict | list) for item in (value if isinstance(value, list) else [value]))
 
 
 def _get_width() -> int | None:
     """Return the terminal's width, or None for a pipe, where lines are not wrapped."""
-    return measure_columns() if sys.stdout.isatty() else None
+    return measure_terminal_width() if sys.stdout.isatty() else None
 
 
 def _get_encoding() -> str:
     return sys.stdout.encoding or "utf-8"
 
 
-def _print(lines: Sequence[str]) -> None:
+def _print_lines(lines: Sequence[str]) -> None:
     """Print lines, replacing characters that the terminal's encoding lacks with question marks."""
     click.echo("\n".join(lines).encode(_get_encoding(), "replace").decode(_get_encoding()))
 
@@ -217,7 +217,7 @@ def format_cell(value: Any) -> str:
     return escape_controls(str(value))
 
 
-def show_result(output: str, answer: Any, sentence: str) -> None:
+def print_sentence_or_fields(output: str, answer: Any, sentence: str) -> None:
     """Print `sentence` for table output on a terminal. Otherwise print the response's fields, for scripts."""
     if output == "table" and sys.stdout.isatty():
         click.echo(escape_controls(sentence))

@@ -10,10 +10,10 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from hivemind.terminal.terminal_text import escape_controls, get_unfiltered
+from hivemind.terminal.terminal_text import escape_controls, get_unfiltered_stream
 
 
-class Bar:
+class ProgressBar:
     def __init__(self, progress: Progress, description: str) -> None:
         self._progress = progress
         self._task = progress.add_task(description, total=None)
@@ -48,9 +48,9 @@ class Bar:
 
 
 @contextmanager
-def show_bar(description: str) -> Iterator[Bar]:
+def show_bar(description: str) -> Iterator[ProgressBar]:
     """Show a progress bar while the context is open."""
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    console = Console(file=get_unfiltered(sys.stderr))
+    console = Console(file=get_unfiltered_stream(sys.stderr))
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
-        yield Bar(progress, description)
+        yield ProgressBar(progress, description)

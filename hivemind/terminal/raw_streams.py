@@ -52,7 +52,7 @@ if sys.platform == "win32":
             yield
 
     async def read_input(*, raw: bool) -> bytes:
-        """Return the next bytes of standard input, or b"" at EOF. `raw` must match that of `open_streams`."""
+        """Return the next bytes of standard input, or b"" at EOF. `raw` must match that of `configure_terminal`."""
         # Python's unbuffered stream converts console keys to UTF-8. It treats Ctrl-Z as EOF.
         unbuffered = cast(io.BufferedReader, sys.stdin.buffer).raw
         data = await trio.to_thread.run_sync(unbuffered.read, INPUT_BYTES, abandon_on_cancel=True)

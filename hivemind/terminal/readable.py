@@ -47,20 +47,20 @@ def format_ports(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return an app or a container with its ports formatted as Docker does: ``8080->80/tcp, 9000-9100/udp``."""
     runs: list[list[Mapping[str, Any]]] = []
     for port in row.get("ports") or ():  # Hivemind's first version returns no ports.
-        if runs and _follows(port, runs[-1][-1]):
+        if runs and _is_next_port(port, runs[-1][-1]):
             runs[-1].append(port)
         else:
             runs.append([port])
     ranges = [part for run in runs for part in ([run] if len(run) >= _MIN_RANGE else [[port] for port in run])]
-    return {**row, "ports": [_format_range(ports) for ports in ranges]}
+    return {**row, "ports": [_format_port_range(ports) for ports in ranges]}
 
 
-def _follows(port: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
+def _is_next_port(port: Mapping[str, Any], before: Mapping[str, Any]) -> bool:
     expected = before["protocol"], before["container_port"] + 1, before["host_port"] and before["host_port"] + 1
     return (port["protocol"], port["container_port"], port["host_port"]) == expected
 
 
-def _format_range(ports: Sequence[Mapping[str, Any]]) -> str:
+def _format_port_range(ports: Sequence[Mapping[str, Any]]) -> str:
     def numbers(field: str) -> str:
         return f"{ports[0][field]}-{ports[-1][field]}" if len(ports) > 1 else str(ports[0][field])
 

@@ -26,7 +26,7 @@ class ExitCode(enum.IntEnum):
     """Returned by `image scan` if it finds vulnerabilities."""
 
 
-def print_remark(text: str) -> None:
+def print_note(text: str) -> None:
     """Print a line to standard error, word-wrapped if that is a terminal."""
     if sys.stderr.isatty():
         # Imported lazily, because shutil also imports three compression modules.
@@ -49,7 +49,7 @@ def explain_interrupt(text: str) -> Iterator[None]:
         interrupted = True
     if interrupted:
         click.echo(err=True)
-        print_remark(text)
+        print_note(text)
         sys.exit(ExitCode.INTERRUPTED)
 
 
@@ -57,7 +57,7 @@ def warn(text: str) -> None:
     """Print a warning on standard error. Inside `warn_only_once`, skip warnings that were already printed."""
     warned = _warned.get()
     if warned is None or text not in warned:
-        print_remark(f"warning: {text}")
+        print_note(f"warning: {text}")
     if warned is not None:
         warned.add(text)
 

@@ -14,7 +14,7 @@ from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
-from hivemind.terminal.terminal_text import escape_controls, get_unfiltered
+from hivemind.terminal.terminal_text import escape_controls, get_unfiltered_stream
 
 Mark = Literal["busy", "good", "bad", "quiet"]
 _STYLES: dict[Mark, str] = {"busy": "cyan", "good": "green", "bad": "red", "quiet": "dim"}
@@ -28,12 +28,12 @@ class StatusLine(Struct, frozen=True):
     text: str
 
 
-Draw = Callable[[Sequence[StatusLine], str], None]
+DrawStatusLines = Callable[[Sequence[StatusLine], str], None]
 """A function that redraws the status lines and the footer below them."""
 
 
 def _open_console() -> Console:
-    return Console(file=get_unfiltered(sys.stderr))
+    return Console(file=get_unfiltered_stream(sys.stderr))
 
 
 def is_interactive() -> bool:
@@ -42,7 +42,7 @@ def is_interactive() -> bool:
 
 
 @contextmanager
-def show_status_lines() -> Iterator[Draw]:
+def show_status_lines() -> Iterator[DrawStatusLines]:
     """Yield a function that draws status lines on standard error. The last lines stay on the screen afterwards."""
     console = _open_console()
     is_ascii = console.options.ascii_only

@@ -21,7 +21,7 @@ _MAX_CELL_LINES = 4
 _WORDS = re.compile(r"\S+\s*|\s+")
 
 
-def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
+def compute_column_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]:
     """Return the column widths: those of the widest cells, shrunk if necessary to fit a total of `room`.
 
     A column becomes narrower than its longest word only if the words would not fit otherwise.
@@ -31,7 +31,7 @@ def compute_widths(rows: Sequence[Sequence[str]], room: int | None) -> list[int]
         return widths
     words = _measure_word_widths(rows)
     if sum(words) > room:
-        return _narrow(widths, room)
+        return _shrink_widest_columns(widths, room)
     return next(
         shrunk
         for most in range(room, -1, -1)
@@ -105,7 +105,7 @@ def _measure_widest_line(cell: str) -> int:
     return max(map(measure_width, cell.split("\n"))) if "\n" in cell else measure_width(cell)
 
 
-def _narrow(widths: list[int], room: int) -> list[int]:
+def _shrink_widest_columns(widths: list[int], room: int) -> list[int]:
     """Shrink the widest columns until all fit into `room`. Each keeps a width of at least 1."""
     if sum(widths) <= room:
         return widths
@@ -129,14 +129,14 @@ def _wrap_line(line: str, width: int) -> Iterator[str]:
             yield kept.rstrip()
             kept = ""
         while measure_width(word.rstrip()) > width:
-            head = _cut_prefix(word, width)
+            head = _take_fitting_prefix(word, width)
             yield head
             word = word[len(head) :]
         kept += word
     yield kept.rstrip()
 
 
-def _cut_prefix(word: str, width: int) -> str:
+def _take_fitting_prefix(word: str, width: int) -> str:
     """Return the longest prefix of `word` that fits into `width`, but at least one character."""
     end = 1
     while end < len(word) and measure_width(word[: end + 1]) <= width:

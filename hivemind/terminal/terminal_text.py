@@ -29,7 +29,7 @@ class _EscapingWriter(io.TextIOWrapper):
         return len(text)
 
 
-def protect_terminal() -> None:
+def install_escape_filter() -> None:
     """Wrap stdout and stderr so that terminal output is escaped.
 
     `sys.__stdout__` and `sys.__stderr__` stay unfiltered.
@@ -60,7 +60,7 @@ def _filter_stream(stream: TextIO) -> TextIO:
     return _EscapingWriter(buffer, stream.encoding, stream.errors, line_buffering=True, write_through=True)
 
 
-def get_unfiltered(stream: TextIO) -> TextIO:
+def get_unfiltered_stream(stream: TextIO) -> TextIO:
     """Return the unfiltered standard stream behind `stream`, for Hivemind's own control sequences."""
     if not isinstance(stream, _EscapingWriter):
         return stream
@@ -88,7 +88,7 @@ class ByteOutput:
         self._buffer.flush()
 
 
-def measure_columns() -> int:
+def measure_terminal_width() -> int:
     """Return the terminal's width, like `shutil.get_terminal_size` but without its slow import.
 
     Importing shutil also imports three compression modules.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.containers.fan_out import ask_nodes
+from api.containers.fan_out import query_nodes
 from consensus.raft import RaftNode
 from consensus.replica.state_machine import StateMachine
 from hivemind.installation.services import INSTALLATION, Installation
@@ -26,7 +26,7 @@ async def fetch_cluster_inventory(fsm: StateMachine, raft: RaftNode, nodes: Node
                 return None
             raise
 
-    answers, problems = await ask_nodes(fsm.state, None, ask)
+    answers, problems = await query_nodes(fsm.state, None, ask)
     return ClusterInventory(
         state=fsm.state,
         leader=raft.leader_id,

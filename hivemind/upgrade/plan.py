@@ -34,11 +34,11 @@ class ClusterInventory(Struct, frozen=True, kw_only=True):
     def list_members(self) -> list[Node]:
         return [node for _, node in sorted(self.state.nodes.items()) if node.status is not NodeStatus.LEFT]
 
-    def list_described(self) -> list[tuple[str, Installation]]:
+    def list_known_installations(self) -> list[tuple[str, Installation]]:
         return [(node_id, each) for node_id, each in sorted(self.installations.items()) if each is not None]
 
 
-def choose_source(survey: ClusterInventory, preferred: str) -> str:
+def choose_source_node(survey: ClusterInventory, preferred: str) -> str:
     """Choose a node that runs the newest build: by feature level, then version, then first installation time.
 
     If several nodes run that build, choose `preferred` if possible. Raises UpgradeRefused if two builds tie.
@@ -46,12 +46,14 @@ def choose_source(survey: ClusterInventory, preferred: str) -> str:
     # Use each build's earliest installation time. Installing an old build later, as on a joining node, does not make it
     # newer.
     first_s: dict[str, float] = {}
-    for _, each in survey.list_described():
+    for _, each in survey.list_known_installations():
         first_s[each.digest] = min(first_s.get(each.digest, math.inf), _get_installed_at_s(each))
-    ranks = {node_id: (*_rank_version(each), first_s[each.digest]) for node_id, each in survey.list_described()}
+    ranks = {
+        node_id: (*_rank_version(each), first_s[each.digest]) for node_id, each in survey.list_known_installations()
+    }
     if not ranks:
         raise UpgradeRefused("no node reports its version")
-    digests = {node_id: each.digest for node_id, each in survey.list_described()}
+    digests = {node_id: each.digest for node_id, each in survey.list_known_installations()}
     highest = max(ranks.values())
     newest = [node_id for node_id, rank in ranks.items() if rank == highest]
     if len({digests[node_id] for node_id in newest}) > 1:
@@ -97,16 +99,18 @@ def list_restart_blockers(survey: ClusterInventory) -> Iterator[str]:
             yield survey.silent.get(node.id, f"node {node.id} has just joined")
 
 
-def list_open_swaps(survey: ClusterInventory) -> Iterator[str]:
+def list_unconfirmed_upgrades(survey: ClusterInventory) -> Iterator[str]:
     """Yield a message for each node whose new version is not confirmed yet, and whose daemon may thus restart."""
-    for node_id, installed in survey.list_described():
+    for node_id, installed in survey.list_known_installations():
         if installed.swap is not None and not installed.swap.state.is_final:
             yield f"node {node_id} is still verifying its new version"
 
 
 def list_downgrades(survey: ClusterInventory, source: str, program: Installation) -> Iterator[str]:
     """Yield a message if `program` would be a downgrade, unable to read data stored at a higher feature level."""
-    higher = [node_id for node_id, each in survey.list_described() if each.feature_level > program.feature_level]
+    higher = [
+        node_id for node_id, each in survey.list_known_installations() if each.feature_level > program.feature_level
+    ]
     if higher:
         yield (
             f"node {source} supports only feature level {program.feature_level}, which is below"
@@ -130,7 +134,7 @@ def order_nodes_for_upgrade(node_ids: Iterable[str], survey: ClusterInventory) -
     return sorted(node_ids, key=lambda node_id: (node_id == survey.leader, node_id in survey.voters, node_id))
 
 
-def plan_nodes(survey: ClusterInventory, program: Installation, install_command: str) -> list[NodeUpgrade]:
+def plan_node_upgrades(survey: ClusterInventory, program: Installation, install_command: str) -> list[NodeUpgrade]:
     """Return the planned action for each responding node in an upgrade to `program`."""
     planned = []
     for node_id in order_nodes_for_upgrade(survey.installations.keys() & survey.state.nodes.keys(), survey):
@@ -157,7 +161,7 @@ def plan_nodes(survey: ClusterInventory, program: Installation, install_command:
     return sorted(planned, key=lambda each: (each.status is not NodeUpgradeStatus.CURRENT, bool(each.message)))
 
 
-def list_warnings(survey: ClusterInventory, planned: Iterable[NodeUpgrade]) -> Iterator[str]:
+def list_leader_outage_warnings(survey: ClusterInventory, planned: Iterable[NodeUpgrade]) -> Iterator[str]:
     for each in planned:
         if each.status is not NodeUpgradeStatus.CURRENT and each.node_id in survey.voters and len(survey.voters) < 3:
             yield f"while node {each.node_id} restarts, the cluster has no leader and accepts no changes"

@@ -52,7 +52,7 @@ def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrad
     return replace(upgrade, status=status, message=message, finished_at=format_utc(clock.now_s()), nodes=nodes)
 
 
-def conclude_upgrade(upgrade: Upgrade) -> Upgrade:
+def end_upgrade_normally(upgrade: Upgrade) -> Upgrade:
     """Return `upgrade` marked as completed, or as incomplete if some nodes need a manual upgrade."""
     if manual := [each.node_id for each in upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL]:
         return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{format_node_ids(manual)} must be upgraded manually")
@@ -92,7 +92,7 @@ class Rollout:
         """Run the upgrade until it ends for any reason. An unexpected error marks it as failed and is re-raised."""
         try:
             await self._upgrade_nodes()
-            self.upgrade = conclude_upgrade(self.upgrade)
+            self.upgrade = end_upgrade_normally(self.upgrade)
         except _Stopped as error:
             self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, str(error))
         except _Cancelled:
@@ -119,7 +119,7 @@ class Rollout:
             await self._upgrade_node(plan.order_nodes_for_upgrade(waiting, survey)[0], survey)
         # Since the plan was made, a node may have joined with the old version, or rolled back to it.
         manual = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL}
-        current = {node_id for node_id, each in survey.list_described() if each.digest == self.upgrade.digest}
+        current = {node_id for node_id, each in survey.list_known_installations() if each.digest == self.upgrade.digest}
         if behind := survey.installations.keys() - current - manual:
             raise _Stopped(f"the version of {format_node_ids(behind)} changed during the upgrade")
 
@@ -128,9 +128,9 @@ class Rollout:
         began_at_s = trio.current_time()
         while True:
             survey = await self._survey()
-            swaps = list(plan.list_open_swaps(survey))
+            swaps = list(plan.list_unconfirmed_upgrades(survey))
             reasons = [*plan.list_restart_blockers(survey), *self._list_new_errors(survey), *swaps]
-            claims = [] if reasons else self._list_claims(survey)
+            claims = [] if reasons else self._list_conflicting_operations(survey)
             if not reasons and not claims:
                 self._set_message("")
                 return survey
@@ -144,7 +144,7 @@ class Rollout:
             self._set_message(f"waiting: {'; '.join(reasons)}")
             await trio.sleep(_POLL_INTERVAL_S)
 
-    def _list_claims(self, survey: ClusterInventory) -> list[str]:
+    def _list_conflicting_operations(self, survey: ClusterInventory) -> list[str]:
         """Describe the operations that restarting the next node's daemon would interrupt."""
         members = {node.id for node in survey.list_members()}
         waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
@@ -175,7 +175,7 @@ class Rollout:
         self._troubles_before[node_id] = plan.list_node_errors(survey.state, node_id)
         await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADING, "downloading the new version")
         try:
-            swap = await self._swap(node_id, before.swap if before is not None else None)
+            swap = await self._switch_node_version(node_id, before.swap if before is not None else None)
         except _Stopped as error:
             await self._set_node_status(node_id, NodeUpgradeStatus.FAILED, str(error))
             raise _Stopped(f"node {node_id} was not upgraded: {error}") from error
@@ -184,7 +184,7 @@ class Rollout:
             raise _Stopped(f"node {node_id} was rolled back to its previous version: {swap.reason}")
         await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADED)
 
-    async def _swap(self, node_id: str, earlier: Swap | None) -> Swap:
+    async def _switch_node_version(self, node_id: str, earlier: Swap | None) -> Swap:
         """Start a node's swap, and return it once it is confirmed or rolled back. Raises _Stopped.
 
         `earlier` is the node's previous swap, if any.

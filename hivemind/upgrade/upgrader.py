@@ -37,7 +37,7 @@ from hivemind.upgrade.commands import make_install_command
 from hivemind.upgrade.inventory import fetch_cluster_inventory
 from hivemind.upgrade.plan import ClusterInventory
 from hivemind.upgrade.record import UpgradeStore
-from hivemind.upgrade.rollout import Rollout, conclude_upgrade, end_upgrade
+from hivemind.upgrade.rollout import Rollout, end_upgrade, end_upgrade_normally
 from runtime.peers.nodes import Nodes
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -98,7 +98,7 @@ class Upgrader:
             await self._record.write(rollout.upgrade)
 
     @cached_property
-    def _recorded(self) -> Upgrade | None:
+    def _last_recorded_upgrade(self) -> Upgrade | None:
         """The last upgrade recorded before this daemon started. If it was still running, it is reported as failed."""
         upgrade = self._record.read()
         if upgrade is None or upgrade.status is not UpgradeStatus.RUNNING:
@@ -107,14 +107,14 @@ class Upgrader:
         return replace(ended, finished_at=None)
 
     async def _read(self, request: None) -> LastUpgrade:
-        return LastUpgrade(self._recorded if self._rollout is None else self._rollout.upgrade)
+        return LastUpgrade(self._last_recorded_upgrade if self._rollout is None else self._rollout.upgrade)
 
-    def _get_running(self) -> Rollout | None:
+    def _get_running_rollout(self) -> Rollout | None:
         rollout = self._rollout
         return rollout if rollout is not None and rollout.upgrade.status is UpgradeStatus.RUNNING else None
 
     async def _cancel(self, request: None) -> Upgrade:
-        if (rollout := self._get_running()) is None:
+        if (rollout := self._get_running_rollout()) is None:
             raise UpgradeRefused("no upgrade runs")
         rollout.cancel()
         return rollout.upgrade
@@ -123,8 +123,8 @@ class Upgrader:
         own = self._nodes.node_id
         await self._refuse_concurrent_upgrade()
         survey = await self._survey()
-        _refuse(list(plan.list_restart_blockers(survey)))
-        source = request.source or plan.choose_source(survey, own)
+        _refuse_if_blocked(list(plan.list_restart_blockers(survey)))
+        source = request.source or plan.choose_source_node(survey, own)
         if survey.installations.get(source) is None:
             raise UpgradeRefused(f"the version of node {source} cannot upgrade other nodes")
         if source != own:
@@ -134,9 +134,9 @@ class Upgrader:
             return planned
         upgrade = replace(planned, id=secrets.token_hex(4), status=UpgradeStatus.RUNNING)
         is_current = all(each.status is NodeUpgradeStatus.CURRENT for each in upgrade.nodes)
-        if is_current and not any(plan.list_open_swaps(survey)):
+        if is_current and not any(plan.list_unconfirmed_upgrades(survey)):
             # Do not record a no-op upgrade, because the record of the last real one has the path of its backup.
-            return conclude_upgrade(upgrade)
+            return end_upgrade_normally(upgrade)
         return await self._begin_rollout(upgrade)
 
     def _plan(self, survey: ClusterInventory) -> Upgrade:
@@ -144,9 +144,9 @@ class Upgrader:
         own = self._nodes.node_id
         program = survey.installations[own]
         assert program is not None
-        _refuse(list(plan.list_downgrades(survey, own, program)))
+        _refuse_if_blocked(list(plan.list_downgrades(survey, own, program)))
         command = make_install_command(survey.state.nodes[own].facts, self._get_public_key_pin())
-        nodes = plan.plan_nodes(survey, program, command)
+        nodes = plan.plan_node_upgrades(survey, program, command)
         return Upgrade(
             id="",
             status=UpgradeStatus.PLANNED,
@@ -154,13 +154,13 @@ class Upgrader:
             version=program.version,
             digest=program.digest,
             started_at=format_utc(clock.now_s()),
-            warnings=list(plan.list_warnings(survey, nodes)),
+            warnings=list(plan.list_leader_outage_warnings(survey, nodes)),
             nodes=nodes,
         )
 
     async def _begin_rollout(self, upgrade: Upgrade) -> Upgrade:
         """Back up the state, and pass the upgrade to `run`. Raises UpgradeRefused."""
-        if (running := self._get_running()) is not None:
+        if (running := self._get_running_rollout()) is not None:
             raise _make_concurrent_upgrade_error(running.upgrade)
         previous = self._rollout
         rollout = self._rollout = Rollout(upgrade, self._nodes, survey=self._survey, store=self._record.write)
@@ -192,6 +192,6 @@ def _make_concurrent_upgrade_error(running: Upgrade) -> UpgradeRefused:
     return UpgradeRefused(f"an upgrade to the version of node {running.source} is running")
 
 
-def _refuse(reasons: list[str]) -> None:
+def _refuse_if_blocked(reasons: list[str]) -> None:
     if reasons:
         raise UpgradeRefused(f"the cluster cannot be upgraded now: {'; '.join(reasons)}")

@@ -10,7 +10,7 @@ from collections.abc import Collection
 import trio
 
 from runtime.addresses import kernel
-from runtime.addresses.controls import Controls
+from runtime.addresses.controls import ControlFiles
 from runtime.addresses.keepalived import Keepalived
 from runtime.data_mounts.memory_folder import MemoryFolder, node_memory_folder
 
@@ -19,7 +19,7 @@ def find_folder(cluster_id: str, node_id: str) -> MemoryFolder:
     return node_memory_folder(cluster_id, f"addresses-{node_id}")
 
 
-async def release(keepalived: Keepalived, addresses: Collection[str]) -> list[kernel.OwnAddress]:
+async def release_addresses(keepalived: Keepalived, addresses: Collection[str]) -> list[kernel.OwnAddress]:
     """Stop keepalived, then remove and return any of `addresses` that it left behind. Raises OSError."""
     await keepalived.stop()
     own = await trio.to_thread.run_sync(kernel.read_addresses)
@@ -31,7 +31,7 @@ async def release(keepalived: Keepalived, addresses: Collection[str]) -> list[ke
 
 async def remove_all(folder: MemoryFolder) -> None:
     """Remove keepalived, its addresses and its files, after the daemon has exited permanently. Raises OSError."""
-    controls = Controls(folder)
+    controls = ControlFiles(folder)
     if controls.is_open:
-        await release(Keepalived(folder.path), controls.load().instances)
+        await release_addresses(Keepalived(folder.path), controls.load().instances)
         controls.remove()

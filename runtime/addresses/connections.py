@@ -16,10 +16,10 @@ from pathlib import Path
 import trio
 
 from runtime.addresses import kernel
-from runtime.addresses.sites import Site
-from runtime.addresses.vrrp import name_address
+from runtime.addresses.sites import VrrpSource
+from runtime.addresses.vrrp import make_address_identifier
 from runtime.network.netlink_dump import dump
-from runtime.network.netlink_messages import NESTED, attributes
+from runtime.network.netlink_messages import NESTED, parse_attributes
 from runtime.network.nft.nft import Nft
 
 LEASE_S = 20
@@ -55,7 +55,7 @@ async def end_forwarding(address: str) -> None:
     await _replace_table("ip6" if ":" in address else "ip", address, None)
 
 
-async def linger(address: str, site: Site) -> None:
+async def keep_on_loopback(address: str, site: VrrpSource) -> None:
     """Keep accepting packets for the address without announcing it, for `LEASE_S` from now."""
     # IPv6 needs no rules: it responds to neighbor solicitations only for addresses of the receiving interface.
     if ":" not in address:
@@ -68,14 +68,14 @@ async def linger(address: str, site: Site) -> None:
     await trio.to_thread.run_sync(kernel.lease_on_loopback, address, LEASE_S)
 
 
-async def end_lingering(address: str) -> None:
+async def remove_from_loopback(address: str) -> None:
     await trio.to_thread.run_sync(kernel.remove_address, address, kernel.LOOPBACK)
     if ":" not in address:
         await _replace_table("arp", address, None)
 
 
 async def _replace_table(family: str, address: str, content: str | None) -> None:
-    table = f"table {family} hivemind_handover_{name_address(address)}"
+    table = f"table {family} hivemind_handover_{make_address_identifier(address)}"
     await Nft().run_script(f"{table}\ndelete {table}\n" + ("" if content is None else f"{table} {{{content}}}\n"))
 
 
@@ -113,5 +113,5 @@ def _has_conntrack_entry(address: ipaddress.IPv4Address | ipaddress.IPv6Address)
 def _read_nested_attribute(data: bytes, path: tuple[int, ...]) -> bytes:
     """Return the value of a nested netlink attribute, or empty bytes if it is missing."""
     for wanted in path:
-        data = next((value for kind, value in attributes(data) if kind & ~NESTED == wanted), b"")
+        data = next((value for kind, value in parse_attributes(data) if kind & ~NESTED == wanted), b"")
     return data

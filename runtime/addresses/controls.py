@@ -23,7 +23,7 @@ log = structlog.get_logger()
 _RECORD_FILE = "record.json"
 
 
-class Record(Struct, frozen=True):
+class SavedVrrpState(Struct, frozen=True):
     """The state that is saved for the next daemon.
 
     `instances` holds keepalived's VRRP instances by floating address. `told` holds the source addresses that other
@@ -34,10 +34,10 @@ class Record(Struct, frozen=True):
     told: dict[str, dict[str, str]] = field(default_factory=dict)
 
 
-class Controls:
+class ControlFiles:
     """Writes keepalived's control files, each only if its content changes.
 
-    The files are described in `vrrp`, except for the `Record` that is saved for the next daemon.
+    The files are described in `vrrp`, except for the `SavedVrrpState` that is saved for the next daemon.
     """
 
     def __init__(self, folder: MemoryFolder) -> None:
@@ -62,24 +62,24 @@ class Controls:
         """Renew the lease file, so that keepalived's check treats the daemon as alive for `lifetime_s` from now."""
         self._write(vrrp.LEASE_FILE, f"{time.clock_gettime(time.CLOCK_BOOTTIME) + lifetime_s:.0f}\n")
 
-    def expect_proxy(self, pid_file: Path | None) -> None:
+    def set_proxy_pid_file(self, pid_file: Path | None) -> None:
         self._write(vrrp.PROXY_FILE, "" if pid_file is None else f"{pid_file}\n")
 
     def set_weights(self, weights: Mapping[str, int]) -> None:
         for address, weight in weights.items():
-            self._write(vrrp.name_weight_file(address), f"{weight:d}\n")
+            self._write(vrrp.make_weight_file_name(address), f"{weight:d}\n")
 
-    def save(self, record: Record) -> None:
+    def save(self, record: SavedVrrpState) -> None:
         self._write(_RECORD_FILE, msgspec.json.encode(record).decode())
 
-    def load(self) -> Record:
+    def load(self) -> SavedVrrpState:
         try:
-            return msgspec.json.decode((self.path / _RECORD_FILE).read_bytes(), type=Record)
+            return msgspec.json.decode((self.path / _RECORD_FILE).read_bytes(), type=SavedVrrpState)
         except FileNotFoundError:
-            return Record()
+            return SavedVrrpState()
         except msgspec.DecodeError as error:
             log.warning("addresses_unknown", reason=str(error))
-            return Record()
+            return SavedVrrpState()
 
     def _write(self, name: str, content: str) -> None:
         if self._written.get(name) != content:

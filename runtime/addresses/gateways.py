@@ -48,10 +48,10 @@ class GatewayWatch:
             self._misses = {path: count for path, count in self._misses.items() if path in paths}
             async with trio.open_nursery() as nursery:
                 for path in paths:
-                    nursery.start_soon(self._check, path)
+                    nursery.start_soon(self._ping_and_record, path)
                 await trio.sleep(_INTERVAL_S)
 
-    async def _check(self, path: Path) -> None:
+    async def _ping_and_record(self, path: Path) -> None:
         was_lost, has_answered = self.is_lost(path), False
         try:
             has_answered = await _ping_router(*path)

@@ -16,7 +16,7 @@ import trio
 
 from runtime.addresses import connections, kernel
 from runtime.addresses.services import ADDRESS_FORWARD, ADDRESS_STATUS, ForwardRequest
-from runtime.addresses.sites import Site, find_holding
+from runtime.addresses.sites import VrrpSource, find_held_address
 from runtime.addresses.vrrp import Weight
 from runtime.container_access import GatewayError
 from runtime.network.nft.errors import NftError
@@ -47,7 +47,7 @@ class Handover:
         ended: set when this node has no more connections on the address.
     """
 
-    def __init__(self, nodes: Nodes, address: str, site: Site, on_change: Callable[[], None]) -> None:
+    def __init__(self, nodes: Nodes, address: str, site: VrrpSource, on_change: Callable[[], None]) -> None:
         self._nodes = nodes
         self._address = address
         self._site = site
@@ -65,7 +65,7 @@ class Handover:
         try:
             with self.scope:
                 if await self._find_successor(successors):
-                    await self._move(on_moved)
+                    await self._move_to_successor(on_moved)
         except (GatewayError, NftError, OSError, trio.TooSlowError) as error:
             log.warning("address_handover_failed", address=self._address, reason=str(error) or "it took too long")
         finally:
@@ -87,11 +87,11 @@ class Handover:
     def _make_request(self, *, take: bool) -> ForwardRequest:
         return ForwardRequest(self._address, self._site.source, take)
 
-    async def _move(self, on_moved: Callable[[], None]) -> None:
+    async def _move_to_successor(self, on_moved: Callable[[], None]) -> None:
         try:
-            await connections.linger(self._address, self._site)
+            await connections.keep_on_loopback(self._address, self._site)
             with trio.fail_after(TAKEOVER_S):
-                await self._resign()
+                await self._give_up_address()
             log.info("address_handed_over", address=self._address, to=self._successor)
             self.has_succeeded = True
             self.moved.set()
@@ -100,15 +100,15 @@ class Handover:
                 await self._keep_connections()
         finally:
             with trio.move_on_after(TAKEOVER_S, shield=True):
-                await connections.end_lingering(self._address)
+                await connections.remove_from_loopback(self._address)
 
-    async def _resign(self) -> None:
+    async def _give_up_address(self) -> None:
         self._set_weight(Weight.RESIGNED)
         while await self._is_held():  # noqa: ASYNC110 - another process removes it
             await trio.sleep(_POLL_S)
         # From here on, this node takes the address back if the successor fails to take it.
         self._set_weight(None)
-        while not await self._has_arrived(self._successor):  # noqa: ASYNC110 - another machine adds it
+        while not await self._is_held_by(self._successor):  # noqa: ASYNC110 - another machine adds it
             await trio.sleep(_POLL_S)
 
     async def _keep_connections(self) -> None:
@@ -123,13 +123,13 @@ class Handover:
                 return
             if trio.current_time() >= renew_at_s:
                 await self._nodes.call(self._successor, ADDRESS_FORWARD, self._make_request(take=False))
-                await connections.linger(self._address, self._site)
+                await connections.keep_on_loopback(self._address, self._site)
                 renew_at_s = trio.current_time() + _RENEW_S
 
     async def _is_held(self) -> bool:
-        return find_holding(self._address, await trio.to_thread.run_sync(kernel.read_addresses)) is not None
+        return find_held_address(self._address, await trio.to_thread.run_sync(kernel.read_addresses)) is not None
 
-    async def _has_arrived(self, node_id: str) -> bool:
+    async def _is_held_by(self, node_id: str) -> bool:
         status = (await self._nodes.call(node_id, ADDRESS_STATUS, None)).get(self._address)
         return status is not None and status.held
 

@@ -18,13 +18,13 @@ from msgspec.structs import replace
 
 from consensus.model.address import FloatingAddress
 from consensus.model.node import Node, NodeStatus
-from consensus.queries.network.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
 from consensus.queries.network.domains import has_domains
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.addresses import connections, kernel, probe
-from runtime.addresses.cleanup import release, remove_all
-from runtime.addresses.controls import Controls, Record
+from runtime.addresses.cleanup import release_addresses, remove_all
+from runtime.addresses.controls import ControlFiles, SavedVrrpState
 from runtime.addresses.gateways import GatewayWatch
 from runtime.addresses.handover import TAKEOVER_S, Handover
 from runtime.addresses.keepalived import Keepalived, KeepalivedError, check_program, find_program
@@ -41,8 +41,8 @@ from runtime.addresses.services import (
     ProbeResult,
     Sources,
 )
-from runtime.addresses.sites import Site, add_former_peers, find_holding, find_site, list_peers
-from runtime.addresses.takeover import Takeovers
+from runtime.addresses.sites import VrrpSource, add_former_peers, choose_vrrp_source, find_held_address, list_peers
+from runtime.addresses.takeover import ConnectionResetter
 from runtime.addresses.vrrp import Instance, Weight, render_config
 from runtime.backoff import Backoff
 from runtime.container_access import EngineRefusal, GatewayError
@@ -101,9 +101,9 @@ class AddressHolder:
         self._proxy = proxy
         self._caught_up = caught_up
         self._folder = folder
-        self._controls = Controls(folder)
+        self._controls = ControlFiles(folder)
         self._keepalived = Keepalived(folder.path)
-        self._gateways = GatewayWatch(self._list_paths, self._write_weights)
+        self._gateways = GatewayWatch(self._list_gateway_paths, self._write_weights)
         self._updating = trio.Lock()
         self._woken, self._sources_changed = trio.Event(), trio.Event()
         self._nursery: trio.Nursery | None = None
@@ -121,16 +121,16 @@ class AddressHolder:
         self._is_stopping = self._is_removed = False
         self._problem = ""
         self._backoff, self._retry_at_s = Backoff(first_s=1.0, last_s=10.0), -math.inf
-        self._takeovers = Takeovers(
+        self._takeovers = ConnectionResetter(
             nodes,
             list_held=lambda: [address for address, is_held in self.list_held() if is_held],
-            list_others=self._list_standing_by,
+            list_others=self._list_ready_candidates,
             is_handed_over=self._forwarding_until_s.__contains__,
         )
-        nodes.serve(ADDRESS_STATUS, self._report)
+        nodes.serve(ADDRESS_STATUS, self._report_address_statuses)
         nodes.serve(ADDRESS_PROBE, _probe)
         nodes.serve(ADDRESS_MEET, self._exchange_sources)
-        nodes.serve(ADDRESS_FORWARD, self._forward)
+        nodes.serve(ADDRESS_FORWARD, self._handle_forward_request)
 
     async def run(self) -> None:
         """Run until cancelled. keepalived keeps running afterwards."""
@@ -144,12 +144,12 @@ class AddressHolder:
                 self._nursery, self._handovers = None, {}
 
     def _has_work(self) -> bool:
-        return not self._is_removed and bool(self._list_rows() or self._controls.is_open)
+        return not self._is_removed and bool(self._list_eligible_addresses() or self._controls.is_open)
 
     async def _wait_for_change(self) -> None:
         """Wait until the floating addresses change or, if any are on LANs, until the nodes change."""
         inputs = self._fsm.state.select("addresses", "nodes")
-        if not _list_lan_rows(self._fsm.state):
+        if not _list_lan_addresses(self._fsm.state):
             await self._changes.watch().wait()
         await self._fsm.wait_for_change(**inputs)
 
@@ -163,14 +163,14 @@ class AddressHolder:
             self._instances, self._told = record.instances, {**record.told, **self._told}
             self._introduced = {address: each.source for address, each in record.instances.items()}
             self._nursery = nursery
-            await self._update()
+            await self._reconcile()
             for work in (self._announce_sources, self._gateways.run, self._watch_state, self._takeovers.run):
                 nursery.start_soon(work)
             while self._has_work():
                 with trio.move_on_after(POLL_S):
                     await self._woken.wait()
                 self._woken = trio.Event()
-                await self._update()
+                await self._reconcile()
             nursery.cancel_scope.cancel()
 
     def _wake(self) -> None:
@@ -187,33 +187,43 @@ class AddressHolder:
                 self._controls.renew_lease(self._lease_s)
             await trio.sleep(POLL_S)
 
-    def _list_rows(self) -> list[FloatingAddress]:
+    def _list_eligible_addresses(self) -> list[FloatingAddress]:
         """Return the floating addresses on LANs for which this node is a candidate."""
         state = self._fsm.state
         node = state.nodes.get(self._node_id)
         if node is None or not state.addresses:
             return []
         labels = node.all_labels.items()
-        return [row for row in _list_lan_rows(state) if not row.suspended and row.node_selector.items() <= labels]
+        return [row for row in _list_lan_addresses(state) if not row.suspended and row.node_selector.items() <= labels]
 
-    def _list_others(self, row: FloatingAddress) -> list[Node]:
-        return [node for node in list_candidates(self._fsm.state, row) if node.id != self._node_id]
+    def _list_other_candidates(self, row: FloatingAddress) -> list[Node]:
+        return [node for node in list_candidate_nodes(self._fsm.state, row) if node.id != self._node_id]
 
-    def _list_standing_by(self, address: str) -> list[str]:
+    def _list_ready_candidates(self, address: str) -> list[str]:
         row = self._fsm.state.addresses.get(address)
-        return [] if row is None else [node.id for node in self._list_others(row) if node.status is NodeStatus.READY]
+        return (
+            []
+            if row is None
+            else [node.id for node in self._list_other_candidates(row) if node.status is NodeStatus.READY]
+        )
 
-    def _find_sites(self, own: Sequence[OwnAddress]) -> dict[str, Site]:
-        return {row.address: site for row in self._list_rows() if (site := self._find_site(row, own)) is not None}
+    def _find_sites(self, own: Sequence[OwnAddress]) -> dict[str, VrrpSource]:
+        return {
+            row.address: site
+            for row in self._list_eligible_addresses()
+            if (site := self._find_site(row, own)) is not None
+        }
 
-    def _find_site(self, row: FloatingAddress, own: Sequence[OwnAddress]) -> Site | None:
+    def _find_site(self, row: FloatingAddress, own: Sequence[OwnAddress]) -> VrrpSource | None:
         state = self._fsm.state
-        return find_site(row, own, state.nodes[self._node_id].facts.address, {*state.addresses, *self._instances})
+        return choose_vrrp_source(
+            row, own, state.nodes[self._node_id].facts.address, {*state.addresses, *self._instances}
+        )
 
     def _list_sources(self, own: Sequence[OwnAddress]) -> dict[str, str]:
         return {address: site.source for address, site in self._find_sites(own).items()}
 
-    def _list_paths(self) -> set[tuple[str, bool]]:
+    def _list_gateway_paths(self) -> set[tuple[str, bool]]:
         return {(each.interface, ":" in each.address) for each in self._instances.values()}
 
     async def _announce_sources(self) -> None:
@@ -230,7 +240,7 @@ class AddressHolder:
 
         while True:
             self._sources_changed, sources = trio.Event(), self._list_sources(self._own)
-            others = {node.id for row in self._list_rows() for node in self._list_others(row)}
+            others = {node.id for row in self._list_eligible_addresses() for node in self._list_other_candidates(row)}
             known = {node_id: named for node_id, named in known.items() if node_id in others and named == sources}
             async with trio.open_nursery() as nursery:
                 for node_id in others - known.keys():
@@ -252,10 +262,10 @@ class AddressHolder:
 
     async def _exchange_sources(self, sources: Sources) -> Sources:
         self._record_sources(sources)
-        await self._update()
+        await self._reconcile()
         return Sources(self._node_id, self._list_sources(await trio.to_thread.run_sync(kernel.read_addresses)))
 
-    async def _update(self) -> None:
+    async def _reconcile(self) -> None:
         """Bring keepalived in sync with the state. A failure is recorded as the problem of all addresses."""
         async with self._updating:
             if self._nursery is None or self._is_removed:
@@ -279,16 +289,16 @@ class AddressHolder:
         self._start_handovers(nursery)
         instances = self._plan()
         if not instances:
-            await self._end()
+            await self._stop_and_remove_files()
             return
         find_program()
         self._controls.open()
         self._controls.renew_lease(self._lease_s)
-        self._controls.expect_proxy(self._proxy.pid_file if self._expects_proxy() else None)
+        self._controls.set_proxy_pid_file(self._proxy.pid_file if self._expects_proxy() else None)
         self._controls.set_weights({address: self._compute_weight(each) for address, each in instances.items()})
         # Save the record first, so that the next daemon knows every address that keepalived may have added.
         self._told = {node_id: told for node_id, told in self._told.items() if node_id in self._fsm.state.nodes}
-        self._controls.save(Record(self._instances | instances, self._told))
+        self._controls.save(SavedVrrpState(self._instances | instances, self._told))
         await self._keepalived.use(render_config(list(instances.values()), self._controls.path))
         self._instances = instances
         self._keepalived.truncate_messages()
@@ -299,12 +309,12 @@ class AddressHolder:
         for address, site in self._find_sites(self._own).items():
             row = state.addresses[address]
             # keepalived would take away an address that is the machine's own.
-            if self._find_foreign(address, self._own) is not None:
+            if self._find_unmanaged_address(address, self._own) is not None:
                 continue
             if self._introduced.get(address) != site.source:
                 self._sources_changed.set()
                 continue
-            peers = list_peers(address, site, self._list_others(row), self._told, self._own)
+            peers = list_peers(address, site, self._list_other_candidates(row), self._told, self._own)
             instances[address] = Instance(
                 address=address,
                 router_id=row.router_id,
@@ -316,20 +326,20 @@ class AddressHolder:
         moving = (address for address, handover in self._handovers.items() if not handover.moved.is_set())
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
-    def _find_foreign(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
+    def _find_unmanaged_address(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
         """Return the machine's own copy of the address if it has one that this node's keepalived did not add."""
-        holding = find_holding(address, own)
+        holding = find_held_address(address, own)
         # Until the previous daemon's saved state is loaded, any address without a subnet may be keepalived's.
         may_be_ours = address in self._instances or self._nursery is None
         return None if holding is None or (holding.is_single and may_be_ours) else holding
 
     async def _release(self) -> None:
         """Stop keepalived. If it was killed, remove its leftover addresses, which another node holds by now."""
-        for orphan in await release(self._keepalived, self._instances):
+        for orphan in await release_addresses(self._keepalived, self._instances):
             log.warning("orphaned_address_removed", address=orphan.ip, interface=orphan.interface)
         self._own = await trio.to_thread.run_sync(kernel.read_addresses)
 
-    async def _end(self) -> None:
+    async def _stop_and_remove_files(self) -> None:
         """Stop keepalived.
 
         Its files are kept while a handover has open connections, so this component keeps running.
@@ -348,8 +358,8 @@ class AddressHolder:
             self._expects_proxy_at_s = -math.inf
         return trio.current_time() >= self._expects_proxy_at_s
 
-    def _is_willing(self, address: str) -> bool:
-        is_candidate = any(row.address == address for row in self._list_rows())
+    def _is_willing_to_hold(self, address: str) -> bool:
+        is_candidate = any(row.address == address for row in self._list_eligible_addresses())
         return is_candidate and not self._is_stopping and is_preferred_holder(self._fsm.state.nodes[self._node_id])
 
     def _compute_weight(self, instance: Instance) -> int:
@@ -357,7 +367,7 @@ class AddressHolder:
         if handover is not None and handover.weight is not None:
             return handover.weight
         weight = Weight.NO_GATEWAY if self._gateways.is_lost((instance.interface, ":" in instance.address)) else 0
-        if not self._is_willing(instance.address):
+        if not self._is_willing_to_hold(instance.address):
             return weight + Weight.UNWILLING
         is_successor = trio.current_time() < self._succeeding_until_s.get(instance.address, -math.inf)
         return weight + (Weight.SUCCESSOR if is_successor else 0)
@@ -368,7 +378,7 @@ class AddressHolder:
                 {address: self._compute_weight(each) for address, each in self._instances.items()}
             )
 
-    def _follow_handover(self) -> None:
+    def _on_handover_change(self) -> None:
         self._write_weights()
         self._wake()
 
@@ -380,23 +390,23 @@ class AddressHolder:
         for address, handover in list(self._handovers.items()):
             if address not in self._fsm.state.addresses:
                 handover.scope.cancel()
-            may_repeat = handover.has_succeeded or address not in self._instances or self._is_willing(address)
+            may_repeat = handover.has_succeeded or address not in self._instances or self._is_willing_to_hold(address)
             if handover.ended.is_set() and may_repeat:
                 del self._handovers[address]
         for address, instance in self._instances.items():
             row = self._fsm.state.addresses.get(address)
-            if row is None or address in self._handovers or self._is_willing(address):
+            if row is None or address in self._handovers or self._is_willing_to_hold(address):
                 continue
-            if find_holding(address, self._own) is not None:
-                others = self._list_others(row)
+            if find_held_address(address, self._own) is not None:
+                others = self._list_other_candidates(row)
                 successors = [
                     each.id for each in others if is_preferred_holder(each) and each.status is NodeStatus.READY
                 ]
-                site = Site(instance.interface, instance.source)
-                self._handovers[address] = handover = Handover(self._nodes, address, site, self._follow_handover)
+                site = VrrpSource(instance.interface, instance.source)
+                self._handovers[address] = handover = Handover(self._nodes, address, site, self._on_handover_change)
                 nursery.start_soon(handover.run, successors, self._proxy.end_keep_alives)
 
-    async def _forward(self, request: ForwardRequest) -> None:
+    async def _handle_forward_request(self, request: ForwardRequest) -> None:
         address, instance = request.address, self._instances.get(request.address)
         if instance is None:
             raise EngineRefusal(f"node {self._node_id} is not a candidate for {address}")
@@ -419,14 +429,14 @@ class AddressHolder:
             self._succeeding_until_s.pop(address, None)
             await connections.end_forwarding(address)
 
-    async def _report(self, _: None) -> dict[str, AddressStatus]:
-        if not (self._instances or _list_lan_rows(self._fsm.state)):
+    async def _report_address_statuses(self, _: None) -> dict[str, AddressStatus]:
+        if not (self._instances or _list_lan_addresses(self._fsm.state)):
             return {}
         own = await trio.to_thread.run_sync(kernel.read_addresses)
         sites, report = self._find_sites(own), {}
-        candidacies = {row.address for row in self._list_rows()}
-        for address in {*self._instances, *(row.address for row in _list_lan_rows(self._fsm.state))}:
-            holding = find_holding(address, own)
+        candidacies = {row.address for row in self._list_eligible_addresses()}
+        for address in {*self._instances, *(row.address for row in _list_lan_addresses(self._fsm.state))}:
+            holding = find_held_address(address, own)
             if holding is not None or address in candidacies:
                 place = holding or sites.get(address)
                 report[address] = AddressStatus(
@@ -438,11 +448,11 @@ class AddressHolder:
 
     def _list_problems(self, address: str, own: Sequence[OwnAddress]) -> Iterator[str]:
         """Yield the reasons why this node cannot hold the address, or only as a last resort, worst first."""
-        row = next((row for row in self._list_rows() if row.address == address), None)
+        row = next((row for row in self._list_eligible_addresses() if row.address == address), None)
         if row is None:
             yield "the node is not a candidate"
             return
-        site, foreign = self._find_site(row, own), self._find_foreign(address, own)
+        site, foreign = self._find_site(row, own), self._find_unmanaged_address(address, own)
         if foreign is not None:
             yield f"the machine has {foreign.address} as an address of its own on {foreign.interface}"
         if site is None:
@@ -459,15 +469,18 @@ class AddressHolder:
             yield "HAProxy does not run"
         if self._gateways.is_lost((site.interface, row.is_ipv6)):
             yield f"the router on {site.interface} no longer responds"
-        if not self._is_willing(address):
+        if not self._is_willing_to_hold(address):
             yield "the node is drained, in maintenance or shutting down"
 
     def list_held(self) -> list[tuple[str, bool]]:
         """Return (address, was held at the last poll) for each address for which this node is a candidate."""
-        return [(row.address, find_holding(row.address, self._own) is not None) for row in self._list_rows()]
+        return [
+            (row.address, find_held_address(row.address, self._own) is not None)
+            for row in self._list_eligible_addresses()
+        ]
 
     @property
-    def takes_part(self) -> bool:
+    def is_in_election(self) -> bool:
         return bool(self._instances or self._handovers)
 
     def announce_restart(self, grace_s: float) -> None:
@@ -479,7 +492,7 @@ class AddressHolder:
     async def hand_over(self) -> None:
         """Hand over all addresses and let open requests finish, before the machine shuts down or leaves the cluster."""
         self._is_stopping = True
-        await self._update()
+        await self._reconcile()
         handovers = list(self._handovers.values())
         with trio.move_on_after(2 * TAKEOVER_S):
             for handover in handovers:
@@ -504,7 +517,7 @@ class AddressHolder:
             self._instances = {}
 
 
-def _list_lan_rows(state: State) -> list[FloatingAddress]:
+def _list_lan_addresses(state: State) -> list[FloatingAddress]:
     return [row for _, row in sorted(state.addresses.items()) if row.provider is None]
 
 

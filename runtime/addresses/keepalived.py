@@ -50,7 +50,7 @@ async def check_program() -> None:
     example = vrrp.Instance(address="127.0.0.2", router_id=1, interface="example", source="127.0.0.1")
     with tempfile.TemporaryDirectory(dir="/run") as name:
         folder = Path(name)
-        write_private(folder / vrrp.name_weight_file(example.address), "0\n")
+        write_private(folder / vrrp.make_weight_file_name(example.address), "0\n")
         write_private(folder / "keepalived.conf", vrrp.render_config([example], folder))
         await _check_config(program, folder / "keepalived.conf")
 
@@ -65,7 +65,7 @@ async def _check_config(program: str, file: Path) -> None:
         check=False,
     )
     if checked.returncode:
-        raise KeepalivedError(f"keepalived refuses its configuration: {_quote_last(checked.stdout)}")
+        raise KeepalivedError(f"keepalived refuses its configuration: {_quote_last_log_lines(checked.stdout)}")
 
 
 class Keepalived:
@@ -133,7 +133,7 @@ class Keepalived:
                 await trio.sleep(_POLL_S)
             return
         await self.stop()
-        raise KeepalivedError(f"keepalived does not start: {_quote_last(self._messages.read_bytes())}")
+        raise KeepalivedError(f"keepalived does not start: {_quote_last_log_lines(self._messages.read_bytes())}")
 
     async def stop(self) -> None:
         """Stop keepalived, which gives up its addresses and notifies the other candidates."""
@@ -156,5 +156,5 @@ class Keepalived:
                 os.truncate(self._messages, 0)
 
 
-def _quote_last(messages: bytes) -> str:
+def _quote_last_log_lines(messages: bytes) -> str:
     return "; ".join(line.strip() for line in messages.decode(errors="replace").strip().splitlines()[-3:])

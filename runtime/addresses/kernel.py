@@ -16,7 +16,15 @@ from msgspec import Struct
 
 from runtime.network import rtnetlink
 from runtime.network.netlink_dump import dump
-from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, attributes, error_code, message, messages
+from runtime.network.netlink_messages import (
+    ACKNOWLEDGE,
+    ERROR,
+    encode_attribute,
+    error_code,
+    message,
+    parse_attributes,
+    parse_messages,
+)
 
 LOOPBACK = "lo"
 # linux/rtnetlink.h, linux/netlink.h
@@ -58,7 +66,7 @@ def read_addresses() -> list[OwnAddress]:
     names, found = dict(socket.if_nameindex()), []
     for body in dump(rtnetlink.PROTOCOL, _GET_ADDRESS, rtnetlink.ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
         family, bits, flags, _, index = rtnetlink.ADDRESS.unpack_from(body)
-        fields = dict(attributes(body[rtnetlink.ADDRESS.size :]))
+        fields = dict(parse_attributes(body[rtnetlink.ADDRESS.size :]))
         if family in (socket.AF_INET, socket.AF_INET6) and index in names and not flags & _TENTATIVE:
             packed = fields.get(_IFA_LOCAL) or fields[_IFA_ADDRESS]
             found.append(OwnAddress.make(names[index], ipaddress.ip_interface((packed, bits))))
@@ -77,7 +85,7 @@ def find_gateway(interface: str, *, ipv6: bool) -> str | None:
     for body in dump(rtnetlink.PROTOCOL, _GET_ROUTE, rtnetlink.ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)):
         _, bits, _, _, table, *_ = rtnetlink.ROUTE.unpack_from(body)
         if bits == 0 and table == _MAIN_TABLE:
-            fields = dict(attributes(body[rtnetlink.ROUTE.size :]))
+            fields = dict(parse_attributes(body[rtnetlink.ROUTE.size :]))
             if fields.get(_RTA_LINK) == struct.pack("=I", index) and _RTA_GATEWAY in fields:
                 (metric,) = struct.unpack("=I", fields.get(_RTA_PRIORITY, bytes(4)))
                 found.append((metric, socket.inet_ntop(family, fields[_RTA_GATEWAY])))
@@ -86,8 +94,8 @@ def find_gateway(interface: str, *, ipv6: bool) -> str | None:
 
 def add_address(address: str, interface: str, lifetime_s: int = _FOR_EVER) -> None:
     """Add a host address (/32 or /128) to the interface. The kernel never uses it as a source address."""
-    lifetimes = attribute(_IFA_LIFETIMES, struct.pack("=4I", 0, lifetime_s, 0, 0))
-    _request(_NEW_ADDRESS, _encode(address, interface) + lifetimes, _CREATE_OR_REPLACE)
+    lifetimes = encode_attribute(_IFA_LIFETIMES, struct.pack("=4I", 0, lifetime_s, 0, 0))
+    _request(_NEW_ADDRESS, _encode_address_message(address, interface) + lifetimes, _CREATE_OR_REPLACE)
 
 
 def lease_on_loopback(address: str, lifetime_s: int) -> None:
@@ -98,24 +106,24 @@ def lease_on_loopback(address: str, lifetime_s: int) -> None:
 def remove_address(address: str, interface: str) -> None:
     """Remove a host address if present. The same address with a subnet is the machine's own, and is kept."""
     try:
-        _request(_DELETE_ADDRESS, _encode(address, interface))
+        _request(_DELETE_ADDRESS, _encode_address_message(address, interface))
     except OSError as error:
         if error.errno != errno.EADDRNOTAVAIL:
             raise
 
 
-def _encode(address: str, interface: str) -> bytes:
+def _encode_address_message(address: str, interface: str) -> bytes:
     parsed = ipaddress.ip_address(address)
     family = socket.AF_INET6 if parsed.version == 6 else socket.AF_INET
     index = socket.if_nametoindex(interface)
     header = rtnetlink.ADDRESS.pack(family, parsed.max_prefixlen, _WITHOUT_DUPLICATE_CHECK, _HOST_SCOPE, index)
     # Only with IFA_ADDRESS does a deletion compare the prefix length.
-    return header + attribute(_IFA_LOCAL, parsed.packed) + attribute(_IFA_ADDRESS, parsed.packed)
+    return header + encode_attribute(_IFA_LOCAL, parsed.packed) + encode_attribute(_IFA_ADDRESS, parsed.packed)
 
 
 def _request(kind: int, body: bytes, flags: int = 0) -> None:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, rtnetlink.PROTOCOL) as kernel:
         kernel.send(message(kind, body, ACKNOWLEDGE | flags))
-        for answer_kind, answer in messages(kernel.recv(8192)):
+        for answer_kind, answer in parse_messages(kernel.recv(8192)):
             if answer_kind == ERROR and (code := error_code(answer)):
                 raise OSError(code, os.strerror(code))

@@ -46,9 +46,9 @@ class AddressChanges:
         self._fsm = fsm
         self._seen = fsm.state.addresses
         self._changed = trio.Event()
-        fsm.on_write(self._compare)
+        fsm.add_write_listener(self._wake_if_changed)
 
-    def _compare(self, _: WrittenRows | None) -> None:
+    def _wake_if_changed(self, _: WrittenRows | None) -> None:
         if self._fsm.state.addresses is not self._seen:
             self._seen = self._fsm.state.addresses
             self._changed.set()
@@ -58,7 +58,9 @@ class AddressChanges:
         """Return an event that is set at the next change."""
         return self._changed
 
-    async def serve_uncovered(self, listening: Collection[str], serve: Callable[[str], Awaitable[None]]) -> None:
+    async def serve_floating_addresses(
+        self, listening: Collection[str], serve: Callable[[str], Awaitable[None]]
+    ) -> None:
         """Keep `serve(address)` running for each address from `list_uncovered`, until cancelled.
 
         If `serve` raises OSError, for example because another program has the port, the error is logged and the call is

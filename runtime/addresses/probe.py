@@ -126,7 +126,7 @@ async def _send_probes(link: Link, address: Address) -> str:
             with trio.move_on_after(_PAUSE_S):
                 while True:
                     packet, sender = await wire.recvfrom(128)
-                    if _claims(packet, address):
+                    if _packet_claims_address(packet, address):
                         return bytes(sender[4]).hex(":")
     return ""
 
@@ -143,7 +143,7 @@ def _make_solicitation(target: bytes) -> bytes:
     return _IPV6_HEADER.pack(6 << 28, len(message), _ICMPV6, 255, nobody, group) + message
 
 
-def _claims(packet: bytes, address: Address) -> bool:
+def _packet_claims_address(packet: bytes, address: Address) -> bool:
     if address.version == 4:
         return len(packet) >= _ARP_PACKET.size and _ARP_PACKET.unpack_from(packet)[6] == address.packed
     message = packet[_IPV6_HEADER.size :]

@@ -16,16 +16,16 @@ from runtime.addresses.vrrp import Instance
 MAX_FORMER_PEERS = 16
 
 
-class Site(Struct, frozen=True):
+class VrrpSource(Struct, frozen=True):
     """The interface for a floating address, and the node's own address from which it sends VRRP there."""
 
     interface: str
     source: str
 
 
-def find_site(
+def choose_vrrp_source(
     row: FloatingAddress, own: Sequence[OwnAddress], advertised: str, floating: Collection[str]
-) -> Site | None:
+) -> VrrpSource | None:
     """Return the interface and source address for the floating address `row`, or None if none fits.
 
     Args:
@@ -47,11 +47,15 @@ def find_site(
         is_lasting = each.version == 6 and each.ip.is_link_local
         return str(each.ip) == advertised, is_lasting, wanted in each.network
 
-    return Site(link.name, str(max(link.addresses, key=rank).ip))
+    return VrrpSource(link.name, str(max(link.addresses, key=rank).ip))
 
 
 def list_peers(
-    address: str, site: Site, others: Iterable[Node], told: Mapping[str, Mapping[str, str]], own: Sequence[OwnAddress]
+    address: str,
+    site: VrrpSource,
+    others: Iterable[Node],
+    told: Mapping[str, Mapping[str, str]],
+    own: Sequence[OwnAddress],
 ) -> tuple[str, ...]:
     """Return the VRRP source addresses of the other candidates.
 
@@ -63,15 +67,15 @@ def list_peers(
     subnets = [each.address.network for each in own if each.interface == site.interface]
     peers = set[str]()
     for node in others:
-        source = _parse(told.get(node.id, {}).get(address, ""))
-        if source is None and (advertised := _parse(node.facts.address)) is not None:
+        source = _parse_ip_address(told.get(node.id, {}).get(address, ""))
+        if source is None and (advertised := _parse_ip_address(node.facts.address)) is not None:
             source = advertised if any(advertised in subnet for subnet in subnets) else None
         if source is not None and source.version == version:
             peers.add(str(source))
     return tuple(sorted(peers - {site.source}))
 
 
-def add_former_peers(peers: tuple[str, ...], site: Site, before: Instance | None) -> tuple[str, ...]:
+def add_former_peers(peers: tuple[str, ...], site: VrrpSource, before: Instance | None) -> tuple[str, ...]:
     """Return `peers` plus the most recent other peers of `before`, if that was on the same interface.
 
     A node that stops being a candidate while its daemon is down still runs keepalived, which would claim the address as
@@ -83,7 +87,7 @@ def add_former_peers(peers: tuple[str, ...], site: Site, before: Instance | None
     return (*peers, *former[:MAX_FORMER_PEERS])
 
 
-def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def _parse_ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     """Parse an IP address, or return None for a host name. A zone is dropped, since it may be any text."""
     try:
         return ipaddress.ip_address(text.partition("%")[0])
@@ -91,7 +95,7 @@ def _parse(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return None
 
 
-def find_holding(address: str, own: Iterable[OwnAddress]) -> OwnAddress | None:
+def find_held_address(address: str, own: Iterable[OwnAddress]) -> OwnAddress | None:
     """Return this machine's entry for the address if it is reachable from the LAN, otherwise None.
 
     An address on the loopback interface does not count, because it only serves existing connections.

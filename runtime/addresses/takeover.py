@@ -17,7 +17,7 @@ import trio
 from runtime.addresses.services import ADDRESS_CONNECTIONS, OpenConnections
 from runtime.container_access import GatewayError
 from runtime.network.nft.conntrack import list_tcp_flows
-from runtime.network.nft.resets import tickle
+from runtime.network.nft.resets import send_tickle_acks
 from runtime.network.packets import Endpoint
 from runtime.peers.nodes import Nodes
 
@@ -33,7 +33,7 @@ _PAUSES_S = (0.0, 1.0, 2.0, 4.0)
 """The delay before each reset attempt. Routers learn of the new holder only a moment after it takes the address."""
 
 
-class Takeovers:
+class ConnectionResetter:
     """Reports this node's open connections to other candidates, and resets inherited ones after a takeover.
 
     It serves the ADDRESS_CONNECTIONS RPC.
@@ -74,8 +74,8 @@ class Takeovers:
                     del told[key]
                 for address in held:
                     if (inherited := self._known.pop(address, [])) and not self._is_handed_over(address):
-                        nursery.start_soon(_reset, address, inherited)
-                    report, cpu_s = await trio.to_thread.run_sync(_measure_reading, address)
+                        nursery.start_soon(_reset_connections, address, inherited)
+                    report, cpu_s = await trio.to_thread.run_sync(_read_connections_timed, address)
                     pause_s = max(pause_s, cpu_s / _MAX_CPU_SHARE)
                     for node_id in self._list_others(address):
                         if told.get((address, node_id)) != report:
@@ -93,7 +93,7 @@ class Takeovers:
             log.debug("connections_not_told", node=node_id, reason=str(error))
 
 
-def _measure_reading(address: str) -> tuple[OpenConnections, float]:
+def _read_connections_timed(address: str) -> tuple[OpenConnections, float]:
     """Return the address's open connections, and the CPU seconds that reading them took.
 
     CPU time is used rather than wall time, because waiting 0.1 s for a core would otherwise delay the next report by 5
@@ -114,11 +114,11 @@ def _read_connections(address: str) -> OpenConnections:
     return OpenConnections(address, pairs[:_MAX_CONNECTIONS])
 
 
-async def _reset(address: str, connections: list[tuple[Endpoint, Endpoint]]) -> None:
+async def _reset_connections(address: str, connections: list[tuple[Endpoint, Endpoint]]) -> None:
     log.info("connections_reset", address=address, count=len(connections))
     try:
         for pause_s in _PAUSES_S:
             await trio.sleep(pause_s)
-            await trio.to_thread.run_sync(tickle, connections)
+            await trio.to_thread.run_sync(send_tickle_acks, connections)
     except OSError as error:
         log.warning("connections_not_reset", address=address, reason=str(error))

@@ -72,14 +72,14 @@ class Instance(Struct, frozen=True, kw_only=True):
     peers: tuple[str, ...] = ()
 
 
-def name_address(address: str) -> str:
+def make_address_identifier(address: str) -> str:
     """Return an identifier for the address that is valid in the names of files, instances and nftables tables."""
     return address.replace(".", "_").replace(":", "_")
 
 
-def name_weight_file(address: str) -> str:
+def make_weight_file_name(address: str) -> str:
     """Return the name of the file with the sum of the weights that the daemon sets."""
-    return f"weight_{name_address(address)}"
+    return f"weight_{make_address_identifier(address)}"
 
 
 def render_config(instances: Sequence[Instance], folder: Path) -> str:
@@ -116,7 +116,7 @@ vrrp_script {name} {{
 
 
 def _render_instance(instance: Instance, folder: Path) -> str:
-    name = name_address(instance.address)
+    name = make_address_identifier(instance.address)
     is_ipv6 = ipaddress.ip_address(instance.address).version == 6
     # The kernel never chooses such an address as the source of the node's own connections.
     address = f"{instance.address}/128 preferred_lft 0" if is_ipv6 else f"{instance.address}/32"
@@ -125,7 +125,7 @@ def _render_instance(instance: Instance, folder: Path) -> str:
     peers = "".join(f"    {peer}\n" for peer in instance.peers or (f"{instance.source} max_ttl 1",))
     return f"""\
 track_file weight_{name} {{
-  file "{folder / name_weight_file(instance.address)}"
+  file "{folder / make_weight_file_name(instance.address)}"
 }}
 vrrp_instance address_{name} {{
   state BACKUP

@@ -24,7 +24,7 @@ RESTORE_TIMEOUT_S = 60.0
 _POLL_S = 0.5
 
 
-class _Member(Struct, frozen=True):
+class _ProjectMember(Struct, frozen=True):
     """A container of the project. `conditions` maps each service that it depends on to the awaited condition."""
 
     container: AdoptedContainer
@@ -37,7 +37,7 @@ async def stop_project(engine: Engine, containers: Sequence[AdoptedContainer]) -
     for container in containers:
         if container.restart_policy != "no":
             await engine.set_restart_policy(container.engine_id, "no")
-    for wave in reversed(await _sort_in_waves(engine, containers)):
+    for wave in reversed(await _group_by_start_order(engine, containers)):
         await _run_for_each(lambda member: engine.stop(member.container.engine_id), wave)
 
 
@@ -47,12 +47,12 @@ async def restore_project(engine: Engine, containers: Sequence[AdoptedContainer]
     Returns a description of the failures, or "" if there were none. Raises EngineUnavailable, after which the call must
     be repeated.
     """
-    waves = await _sort_in_waves(engine, containers)
+    waves = await _group_by_start_order(engine, containers)
     members = [member for wave in waves for member in wave]
     present = {member.container for member in members}
     problems = [f"{each.name} was removed" for each in containers if each.is_running and each not in present]
 
-    async def attempt(member: _Member, step: Callable[[], Awaitable[None]]) -> None:
+    async def attempt(member: _ProjectMember, step: Callable[[], Awaitable[None]]) -> None:
         deadline_s = trio.current_time() + RESTORE_TIMEOUT_S
         while True:
             try:
@@ -65,13 +65,13 @@ async def restore_project(engine: Engine, containers: Sequence[AdoptedContainer]
                     return None
             await trio.sleep(_POLL_S)
 
-    async def finish_stop(member: _Member) -> None:
+    async def finish_stop(member: _ProjectMember) -> None:
         # The engine continues a stop whose request was interrupted, and would ignore a start until the stop has
         # finished.
         if member.container.is_running:
             await attempt(member, lambda: engine.stop(member.container.engine_id))
 
-    async def restore(member: _Member) -> None:
+    async def restore(member: _ProjectMember) -> None:
         container = member.container
         if container.restart_policy != "no":
             await attempt(member, lambda: engine.set_restart_policy(container.engine_id, container.restart_policy))
@@ -86,11 +86,11 @@ async def restore_project(engine: Engine, containers: Sequence[AdoptedContainer]
     return "; ".join(sorted(set(problems)))
 
 
-def _must_be_healthy(dependency: _Member, member: _Member) -> bool:
+def _must_be_healthy(dependency: _ProjectMember, member: _ProjectMember) -> bool:
     return dependency.container.is_running and member.conditions.get(dependency.service) == "service_healthy"
 
 
-async def _wait_until_healthy(engine: Engine, members: Sequence[_Member]) -> None:
+async def _wait_until_healthy(engine: Engine, members: Sequence[_ProjectMember]) -> None:
     with trio.move_on_after(RESTORE_TIMEOUT_S):
         for member in members:
             with suppress(ContainerNotFound):
@@ -98,7 +98,7 @@ async def _wait_until_healthy(engine: Engine, members: Sequence[_Member]) -> Non
                     await trio.sleep(_POLL_S)
 
 
-async def _sort_in_waves(engine: Engine, containers: Sequence[AdoptedContainer]) -> list[list[_Member]]:
+async def _group_by_start_order(engine: Engine, containers: Sequence[AdoptedContainer]) -> list[list[_ProjectMember]]:
     """Return the containers that still exist in dependency order, grouped into waves that can start together."""
     members = []
     for container in containers:
@@ -106,7 +106,7 @@ async def _sort_in_waves(engine: Engine, containers: Sequence[AdoptedContainer])
             labels = (await engine.inspect(container.engine_id)).labels
             entries = (text.split(":") for text in labels.get(_DEPENDENCIES_LABEL, "").split(",") if text)
             conditions = {entry[0]: "".join(entry[1:2]) for entry in entries}
-            members.append(_Member(container, labels.get(SERVICE_LABEL, ""), conditions))
+            members.append(_ProjectMember(container, labels.get(SERVICE_LABEL, ""), conditions))
     sorter, waves = TopologicalSorter({member.service: list(member.conditions) for member in members}), []
     try:
         sorter.prepare()
@@ -119,11 +119,11 @@ async def _sort_in_waves(engine: Engine, containers: Sequence[AdoptedContainer])
     return waves
 
 
-async def _run_for_each(step: Callable[[_Member], Awaitable[None]], members: Sequence[_Member]) -> None:
+async def _run_for_each(step: Callable[[_ProjectMember], Awaitable[None]], members: Sequence[_ProjectMember]) -> None:
     """Run `step` for all members concurrently until all have finished, then raise the first EngineError."""
     errors: list[EngineError] = []
 
-    async def run(member: _Member) -> None:
+    async def run(member: _ProjectMember) -> None:
         try:
             await step(member)
         except EngineError as error:

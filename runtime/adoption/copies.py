@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from consensus.model.adoption import AdoptedVolume
 from consensus.model.copy_record import is_pooled
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from runtime.node import disks
 from runtime.volumes.copying.tree_copy import TreeCopy
 from runtime.volumes.sizes import count_allocated
@@ -39,7 +39,7 @@ class ProjectCopy:
     def __init__(self, volume: AdoptedVolume, target: Path, checkpoint: Callable[[], None]) -> None:
         self.volume = volume
         self.target = target
-        self.tree = TreeCopy(Path(volume.directory), target, checkpoint=self._check, parts=volume.parts)
+        self.tree = TreeCopy(Path(volume.directory), target, checkpoint=self._check_disk_space, parts=volume.parts)
         self._checkpoint = checkpoint
         self._steps = self._checked_bytes = 0
         self._entries: dict[str, tuple[tuple[int, int, int], Entry]] = {}
@@ -63,7 +63,7 @@ class ProjectCopy:
             self._index()
         return is_exact
 
-    def record_base(self) -> None:
+    def record_baseline(self) -> None:
         """Record a folder's files as a baseline, so later deploys can tell the user's edits from containers' writes."""
         if not self.volume.docker_volume:
             write_base(self.target, msgspec.msgpack.encode({path: each for path, (_, each) in self._entries.items()}))
@@ -91,7 +91,7 @@ class ProjectCopy:
                 self._entries[path] = stamp, entry
                 waiting += [f"{path}/"] if stat.S_ISDIR(status.st_mode) else []
 
-    def _check(self) -> None:
+    def _check_disk_space(self) -> None:
         """Abort the pass before the disk fills up, since the project and the daemon also write to it."""
         self._checkpoint()
         self._steps += 1
@@ -112,7 +112,7 @@ def require_disk_space(needs: Sequence[tuple[ProjectCopy, int]]) -> None:
         device, disk = copy.target.stat().st_dev, disks.measure(copy.target)
         by_device[device] += size_bytes
         if replace(disk, free=disk.free - by_device[device]).room < 1:
-            needed = f", and the copies need {size_text(by_device[device])}" if by_device[device] else ""
+            needed = f", and the copies need {format_size(by_device[device])}" if by_device[device] else ""
             raise OSError(errno.ENOSPC, f"the disk of the volumes would be full: it has {disk}{needed}")
 
 

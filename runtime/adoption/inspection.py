@@ -30,7 +30,7 @@ def map_networks(document: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
     }
 
 
-def list_attachments(document: Mapping[str, Any]) -> tuple[str, ...]:
+def list_linked_containers(document: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the IDs or names of the containers that this one shares namespaces with or has legacy links to."""
     modes = (get_field(document, f"HostConfig.{key}") or "" for key in ("NetworkMode", "PidMode", "IpcMode"))
     joined = (mode.removeprefix(_OF_CONTAINER) for mode in modes if mode.startswith(_OF_CONTAINER))
@@ -38,12 +38,12 @@ def list_attachments(document: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(sorted({*joined, *linked}))
 
 
-def list_words(texts: Iterable[str]) -> set[str]:
+def extract_host_tokens(texts: Iterable[str]) -> set[str]:
     """Return the lower-case tokens in `texts` that could be host names, addresses or ports."""
     return {word for text in texts for word in _WORD.findall(text.lower())}
 
 
-def list_configured_words(document: Mapping[str, Any]) -> set[str]:
+def list_configured_host_tokens(document: Mapping[str, Any]) -> set[str]:
     """Return the possible host names, addresses and ports in the container's environment values and arguments."""
     values = (entry.partition("=")[2] for entry in get_field(document, "Config.Env") or ())
-    return list_words([*values, *(get_field(document, "Config.Cmd") or ())])
+    return extract_host_tokens([*values, *(get_field(document, "Config.Cmd") or ())])

@@ -18,10 +18,10 @@ from consensus.model.architecture import architecture
 from consensus.model.image import ImageFound
 from consensus.model.published_port import PublishedPort
 from runtime import labels
-from runtime.adoption.inspection import list_attachments, list_configured_words, map_networks
+from runtime.adoption.inspection import list_configured_host_tokens, list_linked_containers, map_networks
 from runtime.adoption.moved_sources import list_moved_sources
 from runtime.container_access import EngineRefusal, EngineTrouble, LayerData
-from runtime.engine.base import ContainerSetup, ContainerState, Engine, Inspection, Mount
+from runtime.engine.base import ContainerState, Engine, ForeignContainerDetails, Inspection, Mount
 from runtime.engine.errors import ContainerNotFound, EngineError, ImageNotFound
 from runtime.peers.nodes import Nodes, Service
 
@@ -120,7 +120,7 @@ def is_running(container: ContainerState) -> bool:
     return container.status in ("running", "paused", "restarting")
 
 
-def overlaps(one: str, other: str) -> bool:
+def paths_overlap(one: str, other: str) -> bool:
     """Return whether two paths are equal, or one contains the other."""
     return PurePosixPath(one).is_relative_to(other) or PurePosixPath(other).is_relative_to(one)
 
@@ -130,11 +130,11 @@ def _get_project(state: ContainerState) -> str:
     return state.labels.get(PROJECT_LABEL, "") if is_of_compose else ""
 
 
-def _is_member(container: ProjectContainer, project: str) -> bool:
+def _belongs_to_project(container: ProjectContainer, project: str) -> bool:
     return container.project == project and (container.is_running or not container.is_one_off)
 
 
-def _describe(state: ContainerState, setup: ContainerSetup) -> ProjectContainer:
+def _make_project_container(state: ContainerState, setup: ForeignContainerDetails) -> ProjectContainer:
     number, project = state.labels.get(_NUMBER_LABEL, ""), _get_project(state)
     return ProjectContainer(
         engine_id=state.engine_id,
@@ -150,27 +150,29 @@ def _describe(state: ContainerState, setup: ContainerSetup) -> ProjectContainer:
         directory=state.labels.get(_DIRECTORY_LABEL, "") if project else "",
         stack=state.labels.get(STACK_LABEL) or state.labels[labels.APP] if labels.APP in state.labels else "",
         networks=map_networks(setup.document),
-        joins=list_attachments(setup.document),
+        joins=list_linked_containers(setup.document),
         ports=tuple(sorted({port for port, _ in setup.host_ports})),
     )
 
 
-async def _inspect(engine: Engine, states: Iterable[ContainerState]) -> list[tuple[ProjectContainer, ContainerSetup]]:
+async def _inspect_containers(
+    engine: Engine, states: Iterable[ContainerState]
+) -> list[tuple[ProjectContainer, ForeignContainerDetails]]:
     found = []
     for state in sorted(states, key=lambda each: each.name):
         with suppress(ContainerNotFound):
             setup = await engine.inspect_setup(state.engine_id)
-            found.append((_describe(state, setup), setup))
+            found.append((_make_project_container(state, setup), setup))
     return found
 
 
 async def list_containers(engine: Engine, project: str) -> list[ProjectContainer]:
     """Return a project's containers sorted by name, except finished one-off ones. Raises EngineError."""
-    found = await _inspect(engine, filter(_get_project, await engine.list({PROJECT_LABEL: project})))
-    return [container for container, _ in found if _is_member(container, project)]
+    found = await _inspect_containers(engine, filter(_get_project, await engine.list({PROJECT_LABEL: project})))
+    return [container for container, _ in found if _belongs_to_project(container, project)]
 
 
-async def resolve_sources(
+async def resolve_mount_sources(
     engine: Engine, containers: Sequence[ProjectContainer], paths: Iterable[str] = ()
 ) -> dict[str, str]:
     """Return the real paths of the containers' mounts and of `paths`, as in `ProjectSurvey.places`.
@@ -179,10 +181,12 @@ async def resolve_sources(
     """
     given = {each.name: each.path for each in await engine.list_volumes({}) if each.path}
     given |= {mount.source: mount.source for each in containers for mount in each.mounts if mount.kind == "bind"}
-    return await _resolve(given | {path: path for path in (*paths, *(each.directory for each in containers)) if path})
+    return await _resolve_real_paths(
+        given | {path: path for path in (*paths, *(each.directory for each in containers)) if path}
+    )
 
 
-async def _resolve(paths: dict[str, str]) -> dict[str, str]:
+async def _resolve_real_paths(paths: dict[str, str]) -> dict[str, str]:
     # A dead network file system can block this.
     return await trio.to_thread.run_sync(
         lambda: {key: os.path.realpath(path) for key, path in paths.items()}, abandon_on_cancel=True
@@ -212,24 +216,24 @@ class ProjectInspector:
         self._is_local = is_local
 
     def serve(self, nodes: Nodes) -> None:
-        nodes.serve(FIND_PROJECT, self._find)
+        nodes.serve(FIND_PROJECT, self._find_project_containers)
         nodes.serve(FIND_VOLUMES, self._find_volumes)
-        nodes.serve(SURVEY_PROJECT, self._survey)
+        nodes.serve(SURVEY_PROJECT, self._inventory_project)
 
-    async def _find(self, project: str) -> list[ProjectContainer]:
+    async def _find_project_containers(self, project: str) -> list[ProjectContainer]:
         with _translate_errors():
             if not project.startswith("/"):
                 return await list_containers(self._engine, project)
-            found = await _inspect(self._engine, filter(_get_project, await self._engine.list({})))
-        members = [each for each, _ in found if each.directory and _is_member(each, each.project)]
-        places = await _resolve({path: path for path in (project, *(each.directory for each in members))})
+            found = await _inspect_containers(self._engine, filter(_get_project, await self._engine.list({})))
+        members = [each for each, _ in found if each.directory and _belongs_to_project(each, each.project)]
+        places = await _resolve_real_paths({path: path for path in (project, *(each.directory for each in members))})
         return [each for each in members if places[each.directory] == places[project]]
 
     async def _find_volumes(self, project: str) -> list[str]:
         with _translate_errors():
             return sorted(each.name for each in await self._engine.list_volumes({PROJECT_LABEL: project}))
 
-    async def _survey(self, project: str) -> ProjectSurvey:
+    async def _inventory_project(self, project: str) -> ProjectSurvey:
         if not self._is_local:
             raise EngineRefusal("its container engine is on another machine, whose files it cannot copy")
         with _translate_errors():
@@ -237,14 +241,14 @@ class ProjectInspector:
             states = [
                 it for it in await self._engine.list({}) if labels.APP in it.labels or labels.CLUSTER not in it.labels
             ]
-            found = await _inspect(self._engine, states)
+            found = await _inspect_containers(self._engine, states)
             names = {name for each, _ in found for known in each.networks.values() for name in known}
             containers, neighbours, inspections = [], [], {}
             for each, setup in found:
-                each = replace(each, mentions=tuple(sorted(names & list_configured_words(setup.document))))
-                if _is_member(each, project):
+                each = replace(each, mentions=tuple(sorted(names & list_configured_host_tokens(setup.document))))
+                if _belongs_to_project(each, project):
                     containers.append(each)
-                    inspections[each.engine_id] = await self._add_image(setup)
+                    inspections[each.engine_id] = await self._inspect_with_image(setup)
                 else:
                     neighbours.append(each)
             volumes = {
@@ -258,7 +262,7 @@ class ProjectInspector:
                     present = await self._engine.ensure_image(image, policy="never")
                     if present.digest is not None:
                         images[image] = ImageFound(present.digest, [architecture(present.architecture)])
-            places = await resolve_sources(self._engine, [*containers, *neighbours])
+            places = await resolve_mount_sources(self._engine, [*containers, *neighbours])
         running = (each for each in neighbours if each.is_running)
         return ProjectSurvey(
             containers=containers,
@@ -293,11 +297,11 @@ class ProjectInspector:
                 data = await trio.to_thread.run_sync(find_layer_data, changes) if changes else []
                 # The engine creates mount points in the layer.
                 found[each.engine_id] = [
-                    it for it in data if not any(overlaps(it.path, at.target) for at in each.mounts)
+                    it for it in data if not any(paths_overlap(it.path, at.target) for at in each.mounts)
                 ]
         return found
 
-    async def _add_image(self, setup: ContainerSetup) -> Inspection:
+    async def _inspect_with_image(self, setup: ForeignContainerDetails) -> Inspection:
         try:
             return Inspection(setup.document, await self._engine.inspect_image(setup.document["Image"]))
         except ImageNotFound:

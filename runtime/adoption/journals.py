@@ -35,7 +35,7 @@ async def find_unmounted_journal(engine: Engine, container: ProjectContainer) ->
 
 def advise_database_move(container: str, path: str) -> str:
     """Return instructions for moving a database file and its journals into a mounted folder."""
-    name, (folder, command) = posixpath.basename(path), plan_copy(container, path)
+    name, (folder, command) = posixpath.basename(path), make_copy_out_command(container, path)
     return (
         f"Stop the container, run `{command}`, and copy {name}-wal and {name}-journal into"
         f" that folder too, if they exist. Give the folder to the app's user, mount ./{folder} at /db-data in the file,"
@@ -43,7 +43,7 @@ def advise_database_move(container: str, path: str) -> str:
     )
 
 
-def plan_copy(container: str, path: str) -> tuple[str, str]:
+def make_copy_out_command(container: str, path: str) -> tuple[str, str]:
     """Return the name of a new folder, and the shell command that creates it and copies `path` into it.
 
     A new folder is used because `docker cp` would overwrite existing files.

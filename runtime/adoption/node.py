@@ -31,7 +31,7 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import find_volume_key
 from consensus.queries.stacks.adoptions import is_abandoned, list_adopting_deploys, may_restart_project
-from consensus.replica.background_proposals import RETRY_S, retry_until_committed, try_command
+from consensus.replica.background_proposals import RETRY_S, retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.adoption.containers import restore_project, stop_project
@@ -40,7 +40,7 @@ from runtime.adoption.inventory import ProjectContainer, list_containers
 from runtime.adoption.journals import advise_database_move, find_unmounted_journal
 from runtime.engine.base import Engine, PullPolicy
 from runtime.engine.errors import EngineError, EngineUnavailable
-from runtime.supervision.error_boundary import explain, report_error
+from runtime.supervision.error_boundary import explain_unexpected_error, report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from runtime.volumes.copying.pool_moves import is_worth_another_pass
@@ -109,7 +109,7 @@ class NodeAdoptions:
         if row is None or row.adoption is None:
             return
         if not row.adoption.is_copying:
-            await self._watch_project(row, row.adoption)
+            await self._roll_back_if_restarted(row, row.adoption)
             return
         if row.adoption.stage is AdoptionStage.STOPPING:
             # The daemon restarted while the project was stopped. The state of the earlier copy passes is lost, and the
@@ -122,7 +122,7 @@ class NodeAdoptions:
         stopped: list[AdoptedContainer] = []
         if not (reason := await self._try_to_copy(row, row.adoption, stopped)):
             await retry_until_committed(self._proposer, BindAdoptedVolumes(deploy))
-            await self._watch_project(row, row.adoption)
+            await self._roll_back_if_restarted(row, row.adoption)
             return
         log.warning("adoption_failed", stack=row.stack, reason=reason)
         abort = AbortAdoption(deploy, reason[:_MAX_REASON])
@@ -130,12 +130,12 @@ class NodeAdoptions:
             # The stack cannot start without our report, so the project can be restored without waiting for the Raft
             # log, whose disk may be full.
             await retry_until_committed(
-                self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))])
+                self._proposer, Batch([abort, RevertAdoption(deploy, await self._restart_project(stopped))])
             )
         else:
             await retry_until_committed(self._proposer, abort)
 
-    async def _watch_project(self, row: StackDeploy, adoption: Adoption) -> None:
+    async def _roll_back_if_restarted(self, row: StackDeploy, adoption: Adoption) -> None:
         """Roll the deploy back if the compose project is restarted before traffic has switched to the stack.
 
         The copied data would lack the restarted project's writes.
@@ -145,7 +145,7 @@ class NodeAdoptions:
         reason = ""
         while True:
             try:
-                running = [each.name for each in await self._list_project(row, adoption) if each.is_running]
+                running = [each.name for each in await self._list_project_containers(row, adoption) if each.is_running]
             except EngineError as error:
                 log.debug("project_not_listed", stack=row.stack, reason=str(error))
                 running = []
@@ -154,7 +154,7 @@ class NodeAdoptions:
             now = self._fsm.state.stack_deploys.get(row.id)
             if reason and now is not None and now.status is StackDeployStatus.APPLYING:
                 status = StackDeployStatus.ROLLING_BACK
-                await try_command(
+                await try_propose(
                     self._proposer,
                     AdvanceStackDeploy(
                         stack=now.stack, number=now.number, version=now.version, status=status, message=reason
@@ -179,7 +179,7 @@ class NodeAdoptions:
                 await self._copy_while_running(row, copies)
                 stopped += await self._record_stop(row, adoption)
                 await stop_project(self._engine, stopped)
-                await self._copy_rest(row, adoption, copies)
+                await self._copy_final_changes(row, adoption, copies)
             await self._report_ports()
         except (_Failed, VolumeError, EngineError, PoolUnavailable) as error:
             return str(error)
@@ -187,7 +187,7 @@ class NodeAdoptions:
             return f"the data cannot be copied: {error if error.filename else error.strerror or error}"
         except Exception as error:
             report_error(f"adoption of project {row.stack}", error)
-            return explain(error)
+            return explain_unexpected_error(error)
         return ""
 
     async def _pull_images(self, row: StackDeploy) -> None:
@@ -215,14 +215,14 @@ class NodeAdoptions:
                 await trio.sleep(PROGRESS_S)
                 if (copied_bytes := sum(copy.tree.copied_bytes for copy in copies)) != reported_bytes:
                     progress = ReportAdoptionProgress(row.id, copied_bytes, max(copied_bytes, total_bytes))
-                    await try_command(self._proposer, progress)
+                    await try_propose(self._proposer, progress)
                     reported_bytes = copied_bytes
 
         failure: OSError | None = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(report_progress)
             try:
-                await _make_passes(copies)
+                await _run_copy_passes(copies)
             except OSError as error:
                 # Raised below, because the nursery would wrap it in an exception group.
                 failure = error
@@ -235,7 +235,7 @@ class NodeAdoptions:
         planned = {each.engine_id for each in adoption.containers if each.is_running}
         containers = tuple(
             replace(each.as_adopted(), is_running=each.is_running or each.engine_id in planned)
-            for each in await self._list_planned(row, adoption)
+            for each in await self._list_and_verify_containers(row, adoption)
         )
         if isinstance(
             outcome := await retry_until_committed(self._proposer, StopAdoptedProject(row.id, containers)), Refusal
@@ -243,12 +243,12 @@ class NodeAdoptions:
             raise _Failed(outcome.message)
         return containers
 
-    async def _copy_rest(self, row: StackDeploy, adoption: Adoption, copies: Sequence[ProjectCopy]) -> None:
+    async def _copy_final_changes(self, row: StackDeploy, adoption: Adoption, copies: Sequence[ProjectCopy]) -> None:
         for copy in copies:
             if not await trio.to_thread.run_sync(copy.update):
                 raise _Failed(f"another program writes to {copy.volume.directory}: stop it first")
-            await trio.to_thread.run_sync(copy.record_base)
-        containers = await self._list_planned(row, adoption)
+            await trio.to_thread.run_sync(copy.record_baseline)
+        containers = await self._list_and_verify_containers(row, adoption)
         if running := [each.name for each in containers if each.is_running]:
             raise _Failed(f"container {running[0]} was started again while its data was copied")
         for container in containers:
@@ -259,14 +259,14 @@ class NodeAdoptions:
                     f" mounts. Do not remove the container yet. {advice}"
                 )
 
-    async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
+    async def _list_and_verify_containers(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
         """Return the project's current containers. Fails if they differ from the plan, as their data may differ too."""
-        found = await self._list_project(row, adoption)
+        found = await self._list_project_containers(row, adoption)
         if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
             raise _Failed("the containers of the compose project changed after the plan was made")
         return found
 
-    async def _list_project(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
+    async def _list_project_containers(self, row: StackDeploy, adoption: Adoption) -> list[ProjectContainer]:
         project = adoption.project or AdoptedProject(name=row.stack, node_id=self._node_id)
         found = await list_containers(self._engine, project.name)
         return [each for each in found if each.directory not in project.namesakes]
@@ -277,10 +277,10 @@ class NodeAdoptions:
             return
         await self._fsm.watch.wait_until(lambda: may_restart_project(self._fsm.state, row.stack, self._node_id))
         await retry_until_committed(
-            self._proposer, RevertAdoption(deploy, await self._restore(row.adoption.containers))
+            self._proposer, RevertAdoption(deploy, await self._restart_project(row.adoption.containers))
         )
 
-    async def _restore(self, containers: Sequence[AdoptedContainer]) -> str:
+    async def _restart_project(self, containers: Sequence[AdoptedContainer]) -> str:
         while True:
             try:
                 return (await restore_project(self._engine, containers))[:_MAX_REASON]
@@ -289,7 +289,7 @@ class NodeAdoptions:
                 await trio.sleep(RETRY_S)
 
 
-async def _make_passes(copies: Sequence[ProjectCopy]) -> None:
+async def _run_copy_passes(copies: Sequence[ProjectCopy]) -> None:
     """Run copy passes until another one would not shorten the final pass. Raises OSError."""
     began_s, durations_s = trio.current_time(), list[float]()
     while is_worth_another_pass(durations_s, SHORT_PASS_S):

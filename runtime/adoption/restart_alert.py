@@ -18,14 +18,14 @@ from consensus.model.mounts import BindMount
 from consensus.model.namespace import short
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.backups.host_path_backups import map_mounted
+from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
 from consensus.queries.stacks.adoptions import map_adopted_projects
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from runtime.adoption.inventory import ProjectContainer, list_containers, overlaps, resolve_sources
+from runtime.adoption.inventory import ProjectContainer, list_containers, paths_overlap, resolve_mount_sources
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 
@@ -45,11 +45,11 @@ def list_shared_data(
     `places` maps paths to their real locations, as in `ProjectSurvey`.
     """
     written = {mount.source for each in containers for mount in each.mounts if not mount.read_only}
-    paths = (it for it in map_mounted(state, stack) if BindMount(host_path=it, mount_path="/").holds_data)
+    paths = (it for it in map_host_paths_to_nodes(state, stack) if BindMount(host_path=it, mount_path="/").holds_data)
     shared = {
         path
         for path in paths
-        if path not in _TIME_ZONE and any(overlaps(places.get(path, path), places.get(it, it)) for it in written)
+        if path not in _TIME_ZONE and any(paths_overlap(places.get(path, path), places.get(it, it)) for it in written)
     }
     for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
         name = volume.labels.get(COMPOSE_NAME_LABEL, short(volume.name))
@@ -106,9 +106,9 @@ class ProjectRestartWatch:
         while True:
             await trio.sleep(CHECK_INTERVAL_S)
             if self._fsm.state.feature_level >= ALERT_KINDS_SINCE[_KIND]:
-                await self._check()
+                await self._reconcile_alerts()
 
-    async def _check(self) -> None:
+    async def _reconcile_alerts(self) -> None:
         state = self._fsm.state
         adopted = map_adopted_projects(state)
         # Any node may resolve the alert of a stack that no longer exists or whose node is gone.
@@ -123,7 +123,7 @@ class ProjectRestartWatch:
                     log.debug("project_not_listed", stack=stack, reason=str(error))
         del state
         for stack, problem in problems.items():
-            await try_commands(
+            await try_propose_all(
                 self._proposer, list(reconcile_alert(self._fsm.state, _KIND, stack, problem, clock.now_s()))
             )
 
@@ -131,7 +131,7 @@ class ProjectRestartWatch:
         found = await list_containers(self._engine, project.name)
         if not (running := [each for each in found if each.is_running and each.directory not in project.namesakes]):
             return None
-        places = await resolve_sources(self._engine, running, map_mounted(self._fsm.state, stack))
+        places = await resolve_mount_sources(self._engine, running, map_host_paths_to_nodes(self._fsm.state, stack))
         shared = list_shared_data(self._fsm.state, stack, running, places)
         message = (
             f"compose project {project.name} runs again on node {self._node_id}, although stack {stack} has replaced"

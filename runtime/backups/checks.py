@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from consensus.model.backup_policy import CheckReport
 from consensus.model.recovery_point import POINT_ID
-from consensus.queries.backups.backup_checks import abbreviate
+from consensus.queries.backups.backup_checks import format_truncated_list
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.manifests import Manifests
@@ -57,17 +57,17 @@ async def list_manifests(repository: Repository) -> dict[str, dict[str, str]]:
     return found
 
 
-def summarize(findings: Findings) -> CheckReport:
+def summarize_check(findings: Findings) -> CheckReport:
     newest_first = sorted(findings.damaged, reverse=True)
     damaged = dict.fromkeys(newest_first, "objects are missing or damaged")
     for point in newest_first[:_MAX_EXPLAINED]:
         objects = sorted(findings.damaged[point])
-        damaged[point] = f"{abbreviate(objects)} {'is' if len(objects) == 1 else 'are'} missing or damaged"
+        damaged[point] = f"{format_truncated_list(objects)} {'is' if len(objects) == 1 else 'are'} missing or damaged"
     orphans = sorted(findings.orphans, reverse=True)[:_MAX_ORPHANS]
     return CheckReport(points=tuple(sorted(findings.checked)), damaged=damaged, orphans=tuple(orphans))
 
 
-async def add_expected(
+async def add_last_good_point(
     repository: Repository, stack: str, report: CheckReport, point: str, incarnation: str | None
 ) -> CheckReport:
     """Add the last good backup to a check report that does not include it. Raises StoreError.

@@ -175,7 +175,7 @@ class ImageSaver:
             for layer in manifest.layers or ():
                 with tempfile.TemporaryFile(dir=deps.scratch) as file:
                     with trio.fail_after(_DOWNLOAD_S):
-                        await registry.copy_blob(path, layer, trio.wrap_file(file).write)
+                        await registry.stream_blob(path, layer, trio.wrap_file(file).write)
                     file.seek(0)
                     layers.append(await store_layer(folder, file))
         if [digest for digest, _ in layers] != list_layers(config):
@@ -208,7 +208,7 @@ class ImageLoader:
             try:
                 # Otherwise an unreachable repository would hide the registry's error for minutes.
                 with fail_fast():
-                    found = await self._find(state, request)
+                    found = await self._find_saved_image(state, request)
                 if found is not None:
                     if not is_present:
                         await self._load(*found, name, on_progress)
@@ -221,7 +221,7 @@ class ImageLoader:
             raise ImagePullFailed(problem)
         return None
 
-    async def _find(self, state: State, request: ImageRequest) -> tuple[Repository, SavedImage] | None:
+    async def _find_saved_image(self, state: State, request: ImageRequest) -> tuple[Repository, SavedImage] | None:
         deps, stack = self._deps, request.namespace
         if deps.load is None:
             return None
@@ -229,15 +229,17 @@ class ImageLoader:
         if row is not None and row.source.point and (row.source.access or state.backup_policy):
             source, opened = row.source, deps.repositories.open(row.source.access)
             points = (await opened.list_points(source.stack, source.incarnation)).points
-            if image := self._choose([each for each in points if each.id == source.point], request.image):
+            if image := self._choose_runnable_image(
+                [each for each in points if each.id == source.point], request.image
+            ):
                 return opened, image
         if state.backup_policy is None:
             return None
         opened, tenant = deps.repositories.open(), state.tenant_by_namespace.get(stack, "")
         points = [each for each in (await opened.list_points(stack)).points if each.tenant == tenant]
-        return None if (image := self._choose(points, request.image)) is None else (opened, image)
+        return None if (image := self._choose_runnable_image(points, request.image)) is None else (opened, image)
 
-    def _choose(self, points: list[RecoveryPoint], name: str) -> SavedImage | None:
+    def _choose_runnable_image(self, points: list[RecoveryPoint], name: str) -> SavedImage | None:
         images = (each for point in points for each in point.engine_images if reference(each.name) == reference(name))
         return next((each for each in images if self._deps.facts.runs(each.architecture)), None)
 

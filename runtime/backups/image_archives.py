@@ -23,9 +23,9 @@ from msgspec import Struct
 
 from consensus.model.recovery_point import SavedImage
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
-from runtime.backups.repository.names import name_blob
+from runtime.backups.repository.names import make_blob_name
 from runtime.registry.manifests import MAX_BYTES
-from runtime.tar_headers import BoundedMember
+from runtime.tar_headers import SizeLimitedTarInfo
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, PeekableReader, translate_archive_errors
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
@@ -34,7 +34,7 @@ _GZIP, _ZSTD = b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd"
 _MAX_DOCUMENTS_BYTES = 64 << 20
 
 
-class _Entry(Struct, frozen=True, rename="pascal"):
+class _ManifestEntry(Struct, frozen=True, rename="pascal"):
     config: str
     repo_tags: list[str] | None = None
     layers: list[str] | None = None
@@ -44,7 +44,7 @@ class _RootFs(Struct, frozen=True):
     diff_ids: list[str] | None = None
 
 
-class _Config(Struct, frozen=True):
+class _ImageConfig(Struct, frozen=True):
     rootfs: _RootFs
 
 
@@ -60,14 +60,16 @@ def encode_manifest(images: Iterable[tuple[str, Sequence[str]]]) -> bytes:
 
     Each item of `images` is a tag, or "", with the digests of the image's configuration and layers.
     """
-    named = ((tag, [*map(name_blob, digests)]) for tag, digests in images)
-    return msgspec.json.encode([_Entry(config, [tag] if tag else None, layers) for tag, (config, *layers) in named])
+    named = ((tag, [*map(make_blob_name, digests)]) for tag, digests in images)
+    return msgspec.json.encode(
+        [_ManifestEntry(config, [tag] if tag else None, layers) for tag, (config, *layers) in named]
+    )
 
 
 def list_layers(config: bytes) -> list[str]:
     """Return the digests of an image's uncompressed layers. Raises ArchiveError."""
     try:
-        return msgspec.json.decode(config, type=_Config).rootfs.diff_ids or []
+        return msgspec.json.decode(config, type=_ImageConfig).rootfs.diff_ids or []
     except msgspec.MsgspecError as error:
         raise ArchiveError(f"the image's configuration is invalid: {error}") from error
 
@@ -107,7 +109,7 @@ async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
 
 def _find_config(documents: dict[str, bytes]) -> bytes | None:
     try:
-        entries = msgspec.json.decode(documents.get(MANIFEST, b"null"), type=list[_Entry] | None)
+        entries = msgspec.json.decode(documents.get(MANIFEST, b"null"), type=list[_ManifestEntry] | None)
     except msgspec.MsgspecError as error:
         raise ArchiveError(f"the image's {MANIFEST} is invalid: {error}") from error
     return documents.get(entries[0].config) if entries else None
@@ -115,7 +117,7 @@ def _find_config(documents: dict[str, bytes]) -> bytes | None:
 
 def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
     """Yield each file in the archive by name: metadata documents as bytes, and layers as streams."""
-    with tarfile.open(fileobj=source, mode="r|", bufsize=CHUNK_BYTES, tarinfo=BoundedMember) as tar:
+    with tarfile.open(fileobj=source, mode="r|", bufsize=CHUNK_BYTES, tarinfo=SizeLimitedTarInfo) as tar:
         for member in tar:
             if not member.isfile() or (file := tar.extractfile(member)) is None:
                 continue
@@ -147,7 +149,7 @@ async def build_archive(blobs: ImageBlobs, image: SavedImage) -> AsyncGenerator[
     The manifest comes last, so that no engine loads a truncated archive.
     """
     for digest, size in dict(zip(image.blobs, image.sizes, strict=True)).items():
-        yield _encode_header(name_blob(digest), size)
+        yield _encode_header(make_blob_name(digest), size)
         async with aclosing(blobs.read(digest)) as pieces:
             async for piece in pieces:
                 yield piece

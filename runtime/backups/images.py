@@ -43,8 +43,8 @@ async def store_images(repository: Repository, content: Content, versions: Itera
             try:
                 for digest in version.blobs:
                     if await folder.measure(digest) is None:
-                        async with content.open_from(digest, 0, version.holders) as blob:
-                            await folder.write_known(blob.pieces, digest, blob.size)
+                        async with content.open_blob_from_holders(digest, 0, version.holders) as blob:
+                            await folder.write_with_digest(blob.pieces, digest, blob.size)
             except (BlobError, BlobUnavailable, OSError) as error:
                 problems.append(f"image {version.digest[:19]} cannot be read: {error}")
     if problems:
@@ -67,7 +67,7 @@ async def load_images(repository: Repository, content: Content, versions: Iterab
         raise StoreError(f"an image cannot be stored on this node: {error}") from error
 
 
-async def reload_images(
+async def restore_lost_images(
     fsm: StateMachine,
     proposer: Proposer,
     node_id: str,

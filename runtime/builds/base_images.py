@@ -84,14 +84,14 @@ def _find_frontend(dockerfile: str) -> str:
 def list_needed_images(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> list[str]:
     """Return the `base_images` that the stage `target` needs. The default target is the last stage."""
     stages = _parse_stages(dockerfile, args)
-    images = _trace(stages, target)[1]
+    images = _trace_stage_dependencies(stages, target)[1]
     return [image for image in base_images(dockerfile, args) if image in images]
 
 
-def list_open_arguments(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> set[str]:
+def list_args_without_default(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> set[str]:
     """Return the ARGs without a default that the stage `target` depends on, or that a FROM line uses."""
     stages = _parse_stages(dockerfile, args)
-    needed, number = _trace(stages, target)[0], -1
+    needed, number = _trace_stage_dependencies(stages, target)[0], -1
     used, with_default = set[str](), set[str]()
     for instruction, rest in list_instructions(dockerfile):
         if instruction == "FROM":
@@ -105,7 +105,7 @@ def list_open_arguments(dockerfile: str, args: Mapping[str, str | None], target:
     return used - with_default
 
 
-def _trace(stages: Sequence[_Stage], target: str) -> tuple[set[int], set[str]]:
+def _trace_stage_dependencies(stages: Sequence[_Stage], target: str) -> tuple[set[int], set[str]]:
     """Return the numbers of the stages, and the images, that the stage `target` depends on."""
     numbers = {stage.name: number for number, stage in enumerate(stages)}
     needed, images = {numbers.get(target.lower() or " ", len(stages) - 1)}, set[str]()
@@ -122,7 +122,7 @@ def _trace(stages: Sequence[_Stage], target: str) -> tuple[set[int], set[str]]:
 
 def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapping[str, str]) -> str:
     """Return the Dockerfile with the image names in FROM and ``--from`` replaced according to `images`."""
-    known, by_name = _parse_globals(dockerfile, args), {tagged(name): image for name, image in images.items()}
+    known, by_name = _parse_global_args(dockerfile, args), {tagged(name): image for name, image in images.items()}
 
     def replace(match: re.Match[str]) -> str:
         return match["before"] + by_name.get(tagged(expand_variables(match["name"], known)), match["name"])
@@ -146,7 +146,7 @@ class _Stage(Struct, frozen=True):
     platform: str
 
 
-def _parse_globals(dockerfile: str, args: Mapping[str, str | None]) -> dict[str, str]:
+def _parse_global_args(dockerfile: str, args: Mapping[str, str | None]) -> dict[str, str]:
     """Return the values of the ARGs before the first FROM."""
     known = {name: value for name, value in args.items() if value is not None and _PLATFORM_ARG.fullmatch(name)}
     for instruction, rest in takewhile(lambda line: line[0] != "FROM", list_instructions(dockerfile)):
@@ -158,7 +158,7 @@ def _parse_globals(dockerfile: str, args: Mapping[str, str | None]) -> dict[str,
 
 
 def _parse_stages(dockerfile: str, args: Mapping[str, str | None]) -> list[_Stage]:
-    known = _parse_globals(dockerfile, args)
+    known = _parse_global_args(dockerfile, args)
     stages: list[_Stage] = []
     for instruction, rest in list_instructions(dockerfile):
         if instruction == "FROM":
@@ -181,7 +181,7 @@ def explain_forbidden_dockerfile(dockerfile: str, args: Mapping[str, str | None]
     if dockerfile.removeprefix("\ufeff").lstrip().startswith(("{", "#!")):
         return "expected a Dockerfile that begins with a directive, a comment or an instruction"
     for frontend in filter(None, (*_SYNTAX.findall(dockerfile.removeprefix("\ufeff")), args.get("BUILDKIT_SYNTAX"))):
-        if not is_usual_frontend(frontend):
+        if not is_official_frontend(frontend):
             return f"syntax: expected docker/dockerfile, got {frontend[:200]!r}"
     # Builders that do not support here-documents read their lines as instructions.
     for instruction, rest in list_instructions(dockerfile, has_heredocs=False):
@@ -219,7 +219,7 @@ def list_context_sources(dockerfile: str, context: str = "") -> list[str]:
     return sources
 
 
-def is_usual_frontend(image: str) -> bool:
+def is_official_frontend(image: str) -> bool:
     return repository(image) in _FRONTENDS
 
 

@@ -61,24 +61,28 @@ class BasePulls:
         Other missing images are left for the builder to report.
         """
         request = self._request
-        special = [image for image in request.bases if self._is_held(image) or await self._has_login(image)]
+        special = [
+            image for image in request.bases if self._is_in_cluster_registry(image) or await self._has_login(image)
+        ]
         # The images of named contexts are not in any registry either.
         if not special and not request.options.contexts:
             return PulledBases(builder_pulls=request.options.pull)
         # With the containerd store, BuildKit asks the registry first (`Resolve` in its util/resolver/pool.go).
-        bases = PulledBases(local_only=self._info.has_containerd_store and any(map(self._is_held, special)))
+        bases = PulledBases(
+            local_only=self._info.has_containerd_store and any(map(self._is_in_cluster_registry, special))
+        )
         # With `pull`, the builder would request all images from registries, and fail on private images and the
         # cluster's own.
         for image in request.bases if request.options.pull or bases.local_only else special:
             try:
                 found, is_beside = await self._pull_base(image)
             except EngineError as error:
-                if self._is_held(image):
+                if self._is_in_cluster_registry(image):
                     # The builder would use a registry's image of the same name instead.
                     raise BuildFailed(f"{image}, which the cluster holds, was not pulled: {error}") from error
                 await self._show(f"{image} was not pulled: {error}")
                 continue
-            if self._is_held(image) and not digest_in(image):
+            if self._is_in_cluster_registry(image) and not digest_in(image):
                 self._check_architecture(image, found)
                 bases.held[tagged(image)] = found.image_id
             elif is_beside:
@@ -129,7 +133,7 @@ class BasePulls:
     def _name_on_engine(self, image: str) -> str:
         return self._pulls.name_on_engine(image, self._request.namespace)
 
-    def _is_held(self, image: str) -> bool:
+    def _is_in_cluster_registry(self, image: str) -> bool:
         return self._name_on_engine(image) != image
 
     async def _has_login(self, image: str) -> bool:

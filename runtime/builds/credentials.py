@@ -29,7 +29,7 @@ class LogMask:
         return text
 
 
-def scope_hosts(extra_hosts: Sequence[str], namespace: str, credentials: BuildCredentials) -> list[str]:
+def add_cache_isolation_host(extra_hosts: Sequence[str], namespace: str, credentials: BuildCredentials) -> list[str]:
     """Return `extra_hosts`, plus a host name that is unique to `namespace` if the build has credentials.
 
     BuildKit's cache keys omit the values of secrets. The same Dockerfile in another namespace, such as a fork's

@@ -17,7 +17,7 @@ IGNORE_FILE = ".dockerignore"
 _WILDCARD = re.compile(r"[*?\[\]^\\]")
 
 
-class _Verdict(Struct, frozen=True):
+class _MatchResult(Struct, frozen=True):
     """The result for one path. `applied` holds the indexes of the patterns that also apply to everything below it."""
 
     is_ignored: bool = False
@@ -44,7 +44,7 @@ class IgnoreRules:
         exceptions = [each.text.removesuffix("/**").removesuffix("/*") for each in self._patterns if each.excludes]
         self._exceptions = [f"{each}/" for each in exceptions]
         self._has_wild_exception = any(map(_WILDCARD.search, exceptions))
-        self._folders = {"": _Verdict()}
+        self._folders = {"": _MatchResult()}
 
     def ignores(self, path: str) -> bool:
         """Return whether `path` is excluded. An excluded directory is still sent if anything below it is included."""
@@ -58,7 +58,7 @@ class IgnoreRules:
         """Return whether a ``!`` exception literally names `folder` or a path below it."""
         return any(each.startswith(f"{folder}/") for each in self._exceptions)
 
-    def _evaluate_folder(self, folder: str) -> _Verdict:
+    def _evaluate_folder(self, folder: str) -> _MatchResult:
         missing = []
         while folder not in self._folders:
             missing.append(folder)
@@ -67,11 +67,11 @@ class IgnoreRules:
         for path in reversed(missing):
             verdict = self._evaluate(path, verdict)
             if verdict.is_ignored and not self._has_wild_exception and not self.has_exception_in(path):
-                verdict = _Verdict(is_ignored=True, is_skipped=True)
+                verdict = _MatchResult(is_ignored=True, is_skipped=True)
             self._folders[path] = verdict
         return verdict
 
-    def _evaluate(self, path: str, parent: _Verdict) -> _Verdict:
+    def _evaluate(self, path: str, parent: _MatchResult) -> _MatchResult:
         if parent.is_skipped:
             return parent
         is_ignored, applied = False, []
@@ -79,7 +79,7 @@ class IgnoreRules:
             if number in parent.applied or (pattern.excludes == is_ignored and pattern.matches([path])):
                 is_ignored = not pattern.excludes
                 applied.append(number)
-        return _Verdict(is_ignored, frozenset(applied))
+        return _MatchResult(is_ignored, frozenset(applied))
 
 
 def _decode(data: bytes) -> str:

@@ -38,7 +38,7 @@ async def open_inputs(
     text = await context.text(options.dockerfile) if engine.has_buildkit else ""
     trees = await context.index(1 + len(options.contexts)) if text else None
     if trees is None:
-        _check_uploadable(request, has_buildkit=engine.has_buildkit)
+        _check_plain_upload_suffices(request, has_buildkit=engine.has_buildkit)
         yield None
         return
     images = {}
@@ -63,11 +63,11 @@ async def open_inputs(
             dockerfile=ContextFiles.from_file(options.dockerfile, encode_path(text)),
             cache_key=_make_cache_key(request),
             secrets=request.credentials.secrets,
-            ssh_keys=await trio.to_thread.run_sync(_load_keys, request.credentials.ssh_keys),
+            ssh_keys=await trio.to_thread.run_sync(_load_ssh_keys, request.credentials.ssh_keys),
         )
 
 
-def _check_uploadable(request: BuildRequest, *, has_buildkit: bool) -> None:
+def _check_plain_upload_suffices(request: BuildRequest, *, has_buildkit: bool) -> None:
     if not request.needs_session:
         return
     what = "secrets, SSH keys, folders in additional_contexts and no_cache_filter need"
@@ -82,7 +82,7 @@ def _make_cache_key(request: BuildRequest, context: str = "") -> str:
     return hashlib.sha256(f"{repository} {context}".encode()).hexdigest()
 
 
-def _load_keys(given: Mapping[str, list[bytes]]) -> dict[str, list[PrivateKey]]:
+def _load_ssh_keys(given: Mapping[str, list[bytes]]) -> dict[str, list[PrivateKey]]:
     keys = {}
     for name, files in given.items():
         try:

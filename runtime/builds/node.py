@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.image import digest_in
 from consensus.model.node import ConditionKind
-from runtime.builds.base_images import NO_URLS, fetches_url, find_loaded_image, is_usual_frontend
+from runtime.builds.base_images import NO_URLS, fetches_url, find_loaded_image, is_official_frontend
 from runtime.builds.base_pulls import BasePulls
-from runtime.builds.credentials import LogMask, scope_hosts
+from runtime.builds.credentials import LogMask, add_cache_isolation_host
 from runtime.builds.inputs import open_inputs
 from runtime.builds.staging import StagedContext, staged
 from runtime.container_access import GatewayError
@@ -153,14 +153,14 @@ class NodeBuilder:
         # and so restart containers.
         labels = dict(request.options.labels)
         made_from = labels.pop(CONTEXT_LABEL, "")
-        hosts = scope_hosts(request.options.extra_hosts, request.namespace, request.credentials)
+        hosts = add_cache_isolation_host(request.options.extra_hosts, request.namespace, request.credentials)
         options = replace(request.options, pull=bases.builder_pulls, labels=labels, extra_hosts=hosts)
         held = bases.held
-        if request.confined and any(map(is_usual_frontend, held)):
+        if request.confined and any(map(is_official_frontend, held)):
             raise BuildFailed("an image of the namespace may not replace the frontend docker/dockerfile")
         for image in (*request.bases, *options.cache_from):
             if tagged(image) not in held:
-                await self._check_image(engine, image, request.namespace)
+                await self._check_image_access(engine, image, request.namespace)
 
         pinned_digests = set(map(digest_in, request.bases))
 
@@ -172,7 +172,7 @@ class NodeBuilder:
                 is_other = tagged(image) in held and digest_in(image) not in ("", held[tagged(image)], *pinned_digests)
                 if bases.local_only and is_other:
                     raise BuildFailed(f"{tagged(image)}: {_REGISTRY_WINS}")
-                await self._check_image(engine, image, request.namespace)
+                await self._check_image_access(engine, image, request.namespace)
             elif request.confined and fetches_url(step):
                 raise BuildFailed(f"{step}: {NO_URLS}")
 
@@ -203,7 +203,7 @@ class NodeBuilder:
             await self._keeper.record_pull(pulled, request.namespace, name, login=True)
         return digest_in(self._pulls.name_on_engine(request.images[0], request.namespace))
 
-    async def _check_image(self, engine: DockerBuilds, image: str, namespace: str) -> None:
+    async def _check_image_access(self, engine: DockerBuilds, image: str, namespace: str) -> None:
         """Raise BuildFailed if the engine has `image`, but containers of `namespace` may not use it."""
         if image.startswith(f"{self._door.address}/"):
             found = parse_repository_path(image.removeprefix(f"{self._door.address}/"))

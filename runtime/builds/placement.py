@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from consensus.model.architecture import architecture, parse_architecture
 from consensus.model.node import Node
 from consensus.store.state import State
-from consensus.store.tenancy import find_limited_tenant
+from consensus.store.tenancy import find_tenant_with_compute_quota
 from runtime.container_access import GatewayError
 
 _BUILDERS = ("docker", "podman")
@@ -35,7 +35,7 @@ def choose_build_node(
     All builds of a tenant with a CPU or memory quota go to one node. Nodes build one image at a time, so that tenant
     cannot occupy all of the cluster's builders.
     """
-    owner = state.find_node_tenant(namespace)
+    owner = state.find_required_tenant_label(namespace)
     builders = [node for node in state.nodes.values() if node.facts.engine in _BUILDERS and node.belongs_to(owner)]
     if needs_docker and (dockers := [node for node in builders if node.facts.engine == "docker" and node.schedulable]):
         builders = dockers
@@ -44,7 +44,7 @@ def choose_build_node(
         whose = f" of tenant {owner!r}" if owner else ""
         reasons = "".join(f"; {node.id}: {node.obstacle.message}" for node in builders if node.obstacle is not None)
         raise GatewayError(f"no node{whose} that is ready has Docker or Podman, which build images{reasons}")
-    tenant = find_limited_tenant(state, namespace)
+    tenant = find_tenant_with_compute_quota(state, namespace)
     if tenant is not None:
         return min(able, key=lambda node_id: hashlib.blake2s(f"{tenant.id} {node_id}".encode()).digest())
     if image and (current := state.find_held_image(image, namespace)) is not None and current.built_by in able:

@@ -21,10 +21,10 @@ from runtime.builds.added_dockerfile import is_added_dockerfile
 from runtime.container_access import GatewayError
 from runtime.engine.docker.context_files import ContextFiles, IrregularArchive
 from runtime.registry.blob_readers import LocalFile
-from runtime.registry.blob_upload import write_all
+from runtime.registry.blob_upload import write_chunks_to_upload
 from runtime.registry.blobs import Blobs
 from runtime.registry.digests import BlobError
-from runtime.tar_headers import BoundedMember
+from runtime.tar_headers import SizeLimitedTarInfo
 
 _MAX_TEXT_BYTES = 1 << 20
 _UNREADABLE = (tarfile.TarError, EOFError, KeyError, zlib.error, lzma.LZMAError, RecursionError)
@@ -46,7 +46,7 @@ class StagedContext(AsyncIterator[bytes]):
         Returns "" if the file is missing, or if the engine might unpack a different file at that path.
         """
         try:
-            return await trio.to_thread.run_sync(self._text, name)
+            return await trio.to_thread.run_sync(self._read_text_blocking, name)
         finally:
             self._file.seek(0)
 
@@ -63,26 +63,26 @@ class StagedContext(AsyncIterator[bytes]):
             self._file.seek(0)
 
     @cached_property
-    def _first(self) -> tarfile.TarFile:
-        tar = tarfile.open(fileobj=self._file, tarinfo=BoundedMember, encoding="utf-8")  # noqa: SIM115
+    def _main_archive(self) -> tarfile.TarFile:
+        tar = tarfile.open(fileobj=self._file, tarinfo=SizeLimitedTarInfo, encoding="utf-8")  # noqa: SIM115
         tar.getmembers()
         return tar
 
-    def _text(self, name: str) -> str:
+    def _read_text_blocking(self, name: str) -> str:
         try:
-            entry = _find(self._first, name)
-            file = None if entry is None or entry.size > _MAX_TEXT_BYTES else self._first.extractfile(entry)
+            entry = _find_unambiguous_member(self._main_archive, name)
+            file = None if entry is None or entry.size > _MAX_TEXT_BYTES else self._main_archive.extractfile(entry)
             return "" if file is None else file.read(_MAX_TEXT_BYTES).decode(errors="surrogateescape")
         except _UNREADABLE:
             return ""  # The builder will report what is wrong with the archive.
 
     def _index(self, count: int) -> list[ContextFiles]:
-        archives = [self._first]
-        if self._first.fileobj is not self._file:
+        archives = [self._main_archive]
+        if self._main_archive.fileobj is not self._file:
             raise IrregularArchive("it is compressed")
         while len(archives) < count:
             self._skip_padding(archives[-1].offset)
-            archives.append(tarfile.TarFile(fileobj=self._file, tarinfo=BoundedMember, encoding="utf-8"))
+            archives.append(tarfile.TarFile(fileobj=self._file, tarinfo=SizeLimitedTarInfo, encoding="utf-8"))
             archives[-1].getmembers()
         members = ([each for each in tar.getmembers() if not is_added_dockerfile(each)] for tar in archives)
         return [ContextFiles.from_members(each, self._file.fileno()) for each in members]
@@ -98,7 +98,7 @@ class StagedContext(AsyncIterator[bytes]):
         return await anext(self._pieces)
 
 
-def _find(tar: tarfile.TarFile, name: str) -> tarfile.TarInfo | None:
+def _find_unambiguous_member(tar: tarfile.TarFile, name: str) -> tarfile.TarInfo | None:
     def normal(path: str) -> str:
         return posixpath.normpath(f"/{path.lstrip('/')}")
 
@@ -122,7 +122,7 @@ async def staged(blobs: Blobs, pieces: AsyncIterator[bytes]) -> AsyncIterator[St
     try:
         upload = await trio.to_thread.run_sync(blobs.begin)
         try:
-            await write_all(upload, pieces)
+            await write_chunks_to_upload(upload, pieces)
             with upload.reader() as file:
                 yield StagedContext(file)
         finally:

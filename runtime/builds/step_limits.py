@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.quantity import memory_bytes
 from consensus.store.state import State
-from consensus.store.tenancy import find_limited_tenant
+from consensus.store.tenancy import find_tenant_with_compute_quota
 from runtime.engine.docker.step_cgroups import StepLimits
 
 MIN_LIMITS = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
@@ -13,7 +13,7 @@ MIN_LIMITS = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
 
 def compute_step_limits(state: State, namespace: str, most: StepLimits) -> StepLimits:
     """Return the limits for a step in `namespace`: its tenant's quotas, capped at `most`."""
-    tenant = find_limited_tenant(state, namespace)
+    tenant = find_tenant_with_compute_quota(state, namespace)
     if tenant is None:
         return most
     cpu_cores, memory = tenant.resource_quotas.cpu_limit, tenant.resource_quotas.memory_limit

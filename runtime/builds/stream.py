@@ -32,11 +32,11 @@ async def _build_remotely(
     try:
         async with nodes.open_stream(node_id, BUILD.name, request) as stream, trio.open_nursery() as nursery:
             nursery.start_soon(_send_context, stream, context)
-            async for event in _Events(node_id, FrameReader(stream)):
+            async for event in _ReceivedEvents(node_id, FrameReader(stream)):
                 await emit(event)
             nursery.cancel_scope.cancel()
     except PeerError as error:
-        await emit(_describe_break(node_id, error))
+        await emit(_make_interruption_event(node_id, error))
 
 
 async def _send_context(stream: PeerStream, context: AsyncIterator[bytes]) -> None:
@@ -48,7 +48,7 @@ async def _send_context(stream: PeerStream, context: AsyncIterator[bytes]) -> No
 async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> None:
     """Run a build for another node and send its events. The build is cancelled if that node closes the stream."""
     request = msgspec.convert(body, BuildRequest)
-    context = _Context(FrameReader(stream))
+    context = _ReceivedContext(FrameReader(stream))
 
     async with trio.open_nursery() as nursery:
 
@@ -68,7 +68,7 @@ async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> N
         nursery.cancel_scope.cancel()
 
 
-class _Context(AsyncIterator[bytes]):
+class _ReceivedContext(AsyncIterator[bytes]):
     """The chunks of a build context received from another node. `ended` is set after the last one."""
 
     def __init__(self, frames: FrameReader) -> None:
@@ -92,7 +92,7 @@ async def _submit_remotely(
             await _send_context(stream, context)
             frames = FrameReader(stream)
             await GATEWAY_ERRORS.require(frames, node_id)
-            yield _Events(node_id, frames)
+            yield _ReceivedEvents(node_id, frames)
 
 
 async def _respond_to_submission(submit: _Submit, peer: str, body: Any, stream: PeerStream) -> None:
@@ -119,7 +119,7 @@ async def _wait_closed(stream: PeerStream) -> None:
             continue
 
 
-class _Events(AsyncIterator[BuildEvent]):
+class _ReceivedEvents(AsyncIterator[BuildEvent]):
     """The build events received from another node. If the stream breaks, a final error event says so."""
 
     def __init__(self, node_id: str, frames: FrameReader) -> None:
@@ -135,12 +135,12 @@ class _Events(AsyncIterator[BuildEvent]):
                 raise FrameError("the node closed the connection")
             event = msgspec.msgpack.decode(data, type=BuildEvent)
         except (PeerError, FrameError, msgspec.MsgspecError) as error:
-            event = _describe_break(self._node_id, error)
+            event = _make_interruption_event(self._node_id, error)
         self._has_ended = event.ended
         return event
 
 
-def _describe_break(node_id: str, error: Exception) -> BuildEvent:
+def _make_interruption_event(node_id: str, error: Exception) -> BuildEvent:
     return BuildEvent(error=f"the build on node {node_id} was interrupted: {error}")
 
 

@@ -43,16 +43,16 @@ class ContainerGateway:
         local.serve(nodes)
 
     async def stats(self, task: Task, *, container: str = "") -> ContainerStats:
-        return await self._nodes.call(_node_of(task), STATS, _id_of(task, container))
+        return await self._nodes.call(_require_node_id(task), STATS, _get_container_id(task, container))
 
     async def health(self, task: Task, *, container: str = "") -> HealthReport:
         """Return the container's health probe results from its node, newest first."""
-        return await self._nodes.call(_node_of(task), HEALTH, _id_of(task, container))
+        return await self._nodes.call(_require_node_id(task), HEALTH, _get_container_id(task, container))
 
     async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool) -> list[LayerData]:
         """Find databases and upload folders stored in the main container's writable layer. See `LayerRequest`."""
         request = LayerRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
-        return await self._nodes.call(_node_of(task), LAYER_DATA, request)
+        return await self._nodes.call(_require_node_id(task), LAYER_DATA, request)
 
     @asynccontextmanager
     async def logs(
@@ -73,9 +73,9 @@ class ContainerGateway:
         With `follow`, the iterator ends when the container ends. Waiting for the next batch may be cancelled and
         resumed without losing lines.
         """
-        task_id = _id_of(task, container)
+        task_id = _get_container_id(task, container)
         request = LogRequest(task_id=task_id, tail=tail, since_s=since_s, until_s=until_s, follow=follow, search=search)
-        async with self._nodes.call_streaming(_node_of(task), LOGS, request) as lines:
+        async with self._nodes.call_streaming(_require_node_id(task), LOGS, request) as lines:
             yield lines
 
     @asynccontextmanager
@@ -92,40 +92,42 @@ class ContainerGateway:
     ) -> AsyncIterator[ExecStream]:
         """Run a command in the container while the context is open. With `tty`, the command has a terminal."""
         request = ExecRequest(
-            task_id=_id_of(task, container),
+            task_id=_get_container_id(task, container),
             command=list(command),
             tty=tty,
             env=dict(env),
             user=user,
             workdir=workdir,
         )
-        async with self._nodes.call_streaming(_node_of(task), EXEC, request) as stream:
+        async with self._nodes.call_streaming(_require_node_id(task), EXEC, request) as stream:
             yield stream
 
     @asynccontextmanager
     async def connect(self, task: Task, port: int) -> AsyncIterator[ExecStream]:
         """Open a TCP connection to any port of the container, wrapped as an `ExecStream`."""
-        async with self._nodes.call_streaming(_node_of(task), PORT, PortRequest(task_id=task.id, port=port)) as stream:
+        async with self._nodes.call_streaming(
+            _require_node_id(task), PORT, PortRequest(task_id=task.id, port=port)
+        ) as stream:
             yield stream
 
     @asynccontextmanager
     async def read_files(self, task: Task, path: str, *, container: str = "") -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a file or directory of the container as a tar archive, in chunks. The iterator raises GatewayError."""
-        request = FileRequest(_id_of(task, container), path)
-        async with self._nodes.call_streaming(_node_of(task), READ_FILES, request) as pieces:
+        request = FileRequest(_get_container_id(task, container), path)
+        async with self._nodes.call_streaming(_require_node_id(task), READ_FILES, request) as pieces:
             yield pieces
 
     async def write_files(self, task: Task, path: str, pieces: AsyncIterator[bytes], *, container: str = "") -> None:
         """Unpack a tar archive into an existing directory of the container."""
-        request = FileRequest(_id_of(task, container), path)
-        await self._nodes.call_streaming(_node_of(task), WRITE_FILES, request, pieces)
+        request = FileRequest(_get_container_id(task, container), path)
+        await self._nodes.call_streaming(_require_node_id(task), WRITE_FILES, request, pieces)
 
 
-def _id_of(task: Task, container: str) -> str:
+def _get_container_id(task: Task, container: str) -> str:
     return labels.side_container_id(task.id, container) if container else task.id
 
 
-def _node_of(task: Task) -> str:
+def _require_node_id(task: Task) -> str:
     if task.node_id is None:
         raise ContainerGone(f"container {task.id} is not placed on a node yet")
     return task.node_id

@@ -129,7 +129,7 @@ def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> Strea
             try:
                 async with handler(GATEWAY_ERRORS.decode_request(body, request_type)) as command:
                     await send_frame(stream, Response())
-                    await _relay(command, stream)
+                    await _relay_input_and_output(command, stream)
             except GatewayError as error:
                 await send_frame(stream, GATEWAY_ERRORS.encode(error))
 
@@ -140,7 +140,7 @@ EXEC = _declare("container.exec", ExecRequest, discards_input=True)
 PORT = _declare("container.port", PortRequest, discards_input=False)
 
 
-async def _relay(command: ExecStream, stream: PeerStream) -> None:
+async def _relay_input_and_output(command: ExecStream, stream: PeerStream) -> None:
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_receive_input, command, stream, nursery.cancel_scope)

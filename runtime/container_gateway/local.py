@@ -80,7 +80,7 @@ class TaskContainers(Protocol):
 
 
 @contextmanager
-def _translated(task_id: str, path: str = "") -> Iterator[None]:
+def _translate_engine_errors(task_id: str, path: str = "") -> Iterator[None]:
     try:
         yield
     except ContainerNotFound as error:
@@ -132,7 +132,7 @@ class NodeContainers:
         return container.engine_id
 
     async def stats(self, task_id: str) -> ContainerStats:
-        with _translated(task_id):
+        with _translate_engine_errors(task_id):
             return await self._engine.stats(self._engine_id(task_id))
 
     async def cpu_times(self, task_ids: Sequence[str]) -> dict[str, CpuTime]:
@@ -142,7 +142,7 @@ class NodeContainers:
         async def ask(task_id: str) -> None:
             async with limiter:
                 # Leave out tasks that do not run, and all that the engine fails to measure.
-                with suppress(GatewayError), _translated(task_id):
+                with suppress(GatewayError), _translate_engine_errors(task_id):
                     times[task_id] = await self._engine.cpu_time(self._engine_id(task_id))
 
         async with trio.open_nursery() as nursery:
@@ -170,7 +170,7 @@ class NodeContainers:
     async def logs(self, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
         search = request.search
         if search is None:
-            async with self._all_lines(request) as lines:
+            async with self._open_unfiltered_log(request) as lines:
                 yield lines
             return
         first: deque[LogLine] = deque(maxlen=request.tail)
@@ -178,18 +178,18 @@ class NodeContainers:
             # `tail` counts matching lines, so search the whole existing log before following new lines.
             now_s = time.time()
             until_s = now_s if request.until_s is None else min(now_s, request.until_s)
-            async with self._all_lines(replace(request, tail=None, until_s=until_s, follow=False)) as lines:
+            async with self._open_unfiltered_log(replace(request, tail=None, until_s=until_s, follow=False)) as lines:
                 async for found in MatchingLines(lines, search):
                     first += found
             if not request.follow:
                 yield PrependedLines(list(first))
                 return
             request = replace(request, tail=None, since_s=max(now_s, request.since_s or now_s))
-        async with self._all_lines(request) as lines:
+        async with self._open_unfiltered_log(request) as lines:
             yield PrependedLines(list(first), MatchingLines(lines, search))
 
     @asynccontextmanager
-    async def _all_lines(self, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
+    async def _open_unfiltered_log(self, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
         kept, task_id = self._kept_logs, request.task_id
         container = self._tasks.container(task_id)
         # A stopped container's log is saved just before the container is removed.
@@ -197,7 +197,7 @@ class NodeContainers:
             yield kept.lines(task_id, tail=request.tail, since_s=request.since_s, until_s=request.until_s)
             return
         engine_id = self._engine_id(task_id)
-        with _translated(task_id):
+        with _translate_engine_errors(task_id):
             async with self._engine.logs(
                 engine_id,
                 tail=request.tail,
@@ -214,7 +214,7 @@ class NodeContainers:
     @asynccontextmanager
     async def exec_stream(self, request: ExecRequest) -> AsyncIterator[ExecStream]:
         engine_id = self._engine_id(request.task_id)
-        with _translated(request.task_id):
+        with _translate_engine_errors(request.task_id):
             async with self._engine.exec_stream(
                 engine_id,
                 request.command,
@@ -238,13 +238,13 @@ class NodeContainers:
     @asynccontextmanager
     async def read_files(self, request: FileRequest) -> AsyncIterator[AsyncIterator[bytes]]:
         engine_id = self._engine_id(request.task_id)
-        with _translated(request.task_id, request.path):
+        with _translate_engine_errors(request.task_id, request.path):
             async with self._engine.read_files(engine_id, request.path) as pieces:
                 yield _TranslatedChunks(pieces, request.task_id)
 
     async def write_files(self, request: FileRequest, pieces: AsyncIterator[bytes]) -> None:
         engine_id = self._engine_id(request.task_id)
-        with _translated(request.task_id, request.path):
+        with _translate_engine_errors(request.task_id, request.path):
             await self._engine.write_files(engine_id, request.path, pieces)
 
 
@@ -256,7 +256,7 @@ class _TranslatedChunks(AsyncIterator[bytes]):
         self._task_id = task_id
 
     async def __anext__(self) -> bytes:
-        with _translated(self._task_id):
+        with _translate_engine_errors(self._task_id):
             return await anext(self._pieces)
 
 
@@ -268,21 +268,21 @@ class _TranslatedExec:
         self._task_id = task_id
 
     async def send(self, data: bytes) -> None:
-        with _translated(self._task_id):
+        with _translate_engine_errors(self._task_id):
             await self._command.send(data)
 
     async def send_eof(self) -> None:
-        with _translated(self._task_id):
+        with _translate_engine_errors(self._task_id):
             await self._command.send_eof()
 
     async def receive(self) -> tuple[LogStreamName, bytes]:
-        with _translated(self._task_id):
+        with _translate_engine_errors(self._task_id):
             return await self._command.receive()
 
     async def resize(self, *, columns: int, rows: int) -> None:
-        with _translated(self._task_id):
+        with _translate_engine_errors(self._task_id):
             await self._command.resize(columns=columns, rows=rows)
 
     async def exit_code(self) -> int | None:
-        with _translated(self._task_id):
+        with _translate_engine_errors(self._task_id):
             return await self._command.exit_code()

@@ -113,13 +113,13 @@ async def _send_log(open_log: _OpenLog, body: Any, stream: PeerStream) -> None:
         async with open_log(GATEWAY_ERRORS.decode_request(body, LogRequest)) as lines:
             await send_frame(stream, Response(value=[]))
             async for batch in lines:
-                for part in _split(batch):
+                for part in _split_into_frames(batch):
                     await send_frame(stream, Response(value=part))
     except GatewayError as error:
         await send_frame(stream, GATEWAY_ERRORS.encode(error))
 
 
-def _split(lines: LogLines) -> Iterator[LogLines]:
+def _split_into_frames(lines: LogLines) -> Iterator[LogLines]:
     """Split lines into batches of about _FRAME_BYTES, since the other node rejects frames over MAX_FRAME_BYTES."""
     part: LogLines = []
     size = 0

@@ -10,7 +10,7 @@ import trio
 
 from runtime.container_access import ContainerGone, GatewayError, LogStreamName
 from runtime.engine.base import ContainerState
-from runtime.network.namespaces import in_network_of
+from runtime.network.namespaces import run_in_netns_of
 
 CONNECT_TIMEOUT_S = 5.0
 _READ_BYTES = 64 * 1024
@@ -57,14 +57,14 @@ async def open_port(
     if port not in container.port_map and not own_network:
         ports = ", ".join(map(str, container.port_map)) or "none"
         raise ContainerGone(f"container {task_id} has no port {port}; its ports are: {ports}")
-    stream = await _connected(container, container.address, container.port_map.get(port, port))
+    stream = await _connect_to_container(container, container.address, container.port_map.get(port, port))
     if stream is None:
         raise ContainerGone(f"container {task_id} does not listen on port {port}")
     async with stream:
         yield PortStream(stream)
 
 
-async def _connected(container: ContainerState, address: str, port: int) -> trio.SocketStream | None:
+async def _connect_to_container(container: ContainerState, address: str, port: int) -> trio.SocketStream | None:
     """Connect to the container's address, or else to its loopback. Returns None if refused. Raises GatewayError."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
@@ -76,12 +76,12 @@ async def _connected(container: ContainerState, address: str, port: int) -> trio
     # Debuggers and admin pages often listen on the container's loopback address only.
     if pid is not None:
         with suppress(OSError):
-            inner = await trio.to_thread.run_sync(in_network_of, pid, lambda: _loopback(address, port))
+            inner = await trio.to_thread.run_sync(run_in_netns_of, pid, lambda: _connect_to_loopback(address, port))
             return trio.SocketStream(trio.socket.from_stdlib_socket(inner))
     return None
 
 
-def _loopback(address: str, port: int) -> socket.socket:
+def _connect_to_loopback(address: str, port: int) -> socket.socket:
     """Connect to loopback from inside the container's network namespace.
 
     Raises OSError if that fails, or if the current namespace is not the container's.

@@ -21,10 +21,10 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.data_mounts.plan import NOTHING_DELIVERED, DataFile, DataVersion, DeliveredData, data_plan
+from runtime.data_mounts.plan import NOTHING_DELIVERED, DataFile, DataVersion, DeliveredData, plan_data_mounts
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
-from runtime.engine.process.command import user_ids
+from runtime.engine.process.command import resolve_user_ids
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.problems import record_problem
 
@@ -97,10 +97,10 @@ class DataDelivery:
         """
         if not settings.has_data_mounts:
             return NOTHING_DELIVERED
-        settings = self._latest(task_id, settings)
+        settings = self._get_current_settings(task_id, settings)
         await self._write(task_id, settings)
         folder = self._path(task_id, settings)
-        plan = data_plan(settings, folder)
+        plan = plan_data_mounts(settings, folder)
         return DeliveredData(
             mounts=plan.mounts,
             env_file=str(folder / files.VARIABLES) if plan.variables else "",
@@ -119,7 +119,7 @@ class DataDelivery:
                 with trio.CancelScope(shield=True):
                     await self._remove(key)
 
-    def _latest(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
+    def _get_current_settings(self, task_id: str, settings: ContainerSettings) -> ContainerSettings:
         """Return the container's current settings.
 
         Its secrets may have received new versions since the task was placed.
@@ -134,16 +134,16 @@ class DataDelivery:
         return self._folder.path / task_id / _name(settings)
 
     async def _write(self, task_id: str, settings: ContainerSettings) -> list[DataFile]:
-        plan = data_plan(settings, self._path(task_id, settings))
+        plan = plan_data_mounts(settings, self._path(task_id, settings))
         if self._remote and plan.mounts:
             what = plan.files[0].value if plan.files else plan.mounts[0].target
             raise DataUnavailable(f"{what}: the container engine is on another machine, so it gets no files: use env")
         # The embedded engine's tasks are not in a container, and must be able to reach the files on the machine.
-        reader = user_ids(settings.user).uid if settings.user and self._engine.name == "process" else None
+        reader = resolve_user_ids(settings.user).uid if settings.user and self._engine.name == "process" else None
 
         def write() -> list[DataFile]:
             self._folder.open()
-            return files.write(self._path(task_id, settings), plan, self._value, reader=reader)
+            return files.write(self._path(task_id, settings), plan, self._read_value, reader=reader)
 
         try:
             async with self._lock:
@@ -154,7 +154,7 @@ class DataDelivery:
         except OSError as error:
             raise DataUnavailable(f"secrets and configs cannot be written: {error}") from error
 
-    def _value(self, version: DataVersion) -> bytes:
+    def _read_value(self, version: DataVersion) -> bytes:
         return self._values.value(version.kind, version.name, version.version)
 
     async def clear(self) -> None:
@@ -218,12 +218,12 @@ class DataDelivery:
         spec = state.specs[task.app, task.revision]
         is_new = spec is not self._tasks.get(task_id)
         if is_new or trio.current_time() >= self._retry_at_s.get(task_id, float("inf")):
-            await self._renew(task_id, spec, is_new=is_new)
-        for key in [key for key in self._signals if labels.replica_of(key[0]) == task_id]:
+            await self._rewrite_changed_files(task_id, spec, is_new=is_new)
+        for key in [key for key in self._signals if labels.get_parent_task_id(key[0]) == task_id]:
             await self._send_signal(key, container(key[0]))
         return task_id in self._retry_at_s
 
-    async def _renew(self, task_id: str, spec: AppSpec, *, is_new: bool) -> None:
+    async def _rewrite_changed_files(self, task_id: str, spec: AppSpec, *, is_new: bool) -> None:
         self._tasks[task_id] = spec
         self._retry_at_s.pop(task_id, None)
         for settings in _containers(spec):
@@ -257,7 +257,7 @@ class DataDelivery:
         async with self._lock:
             self._tasks.pop(task_id, None)
             self._retry_at_s.pop(task_id, None)
-            self._signals = {key: None for key in self._signals if labels.replica_of(key[0]) != task_id}
+            self._signals = {key: None for key in self._signals if labels.get_parent_task_id(key[0]) != task_id}
             is_last = not self._tasks
 
             def remove() -> None:

@@ -43,26 +43,26 @@ def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = No
     if plan.variables:
         texts = {name: _text(version, value(version)) for name, version in plan.variables.items()}
         _replace(folder, folder / VARIABLES, msgspec.json.encode(texts), _PRIVATE_FILE)
-    begun = _read_written(folder)
+    begun = _read_written_versions(folder)
     due = [file for file in plan.files if not (file.writable and begun.get(file.path) == file.value)]
     changed = [file for file in due if _write(folder, file, value(file.value))]
     if any(file.writable for file in due):
         versions = {file.path: file.value for file in plan.files if file.writable}
         _replace(folder, folder / _WRITTEN, msgspec.json.encode(versions), _PRIVATE_FILE)
-    _make_empty(folder, plan)
+    _create_empty_entries(folder, plan)
     paths = (*(file.path for file in plan.files), *plan.empty_files, *plan.folders)
     _remove_others(folder, (path_on_node(folder, path) for path in paths))
     return changed
 
 
-def _read_written(folder: Path) -> dict[str, DataVersion]:
+def _read_written_versions(folder: Path) -> dict[str, DataVersion]:
     try:
         return msgspec.json.decode((folder / _WRITTEN).read_bytes(), type=dict[str, DataVersion])
     except FileNotFoundError:
         return {}
 
 
-def _make_empty(folder: Path, plan: DataPlan) -> None:
+def _create_empty_entries(folder: Path, plan: DataPlan) -> None:
     """Create the empty files and folders. The process engine replaces those that are mount points with symlinks."""
     for path in (path_on_node(folder, each) for each in (*plan.empty_files, *plan.folders)):
         _refuse_links(folder, path.parent)
@@ -122,7 +122,7 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
         return True
     differs = path.read_bytes() != content
     if not file.in_place:
-        if differs or not _has_owner(path, file):
+        if differs or not _has_owner_and_mode(path, file):
             _replace(folder, path, content, file.mode, file.uid, file.gid)
         return differs
     if differs:
@@ -136,13 +136,13 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
             os.ftruncate(descriptor, len(content))
         finally:
             os.close(descriptor)
-    if not _has_owner(path, file):
+    if not _has_owner_and_mode(path, file):
         _set_owner(path, file.uid, file.gid)
         path.chmod(file.mode)
     return differs
 
 
-def _has_owner(path: Path, file: DataFile) -> bool:
+def _has_owner_and_mode(path: Path, file: DataFile) -> bool:
     found = path.stat()
     return (found.st_uid, found.st_gid, found.st_mode & 0o777) == (_uid(file.uid), _gid(file.gid), file.mode)
 

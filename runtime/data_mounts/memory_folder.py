@@ -95,7 +95,7 @@ class MemoryFolder:
             # The container engine is in another mount namespace, and would not see a tmpfs mounted here.
             return self.path
         try:
-            _mount(self.path)
+            _mount_tmpfs(self.path)
         except PermissionError as error:
             if not in_memory:
                 kind = "an unknown file system" if where is None else where.file_system
@@ -116,11 +116,11 @@ class MemoryFolder:
         for entry in self.path.iterdir():
             remove_tree(entry)
         if self.path.is_mount() and _libc.umount2(os.fsencode(self.path), _DETACH):
-            raise _error(self.path)
+            raise _make_errno_error(self.path)
         self.path.rmdir()
 
 
-def _mount(path: Path) -> None:
+def _mount_tmpfs(path: Path) -> None:
     """Mount a tmpfs at `path`, omitting any options that the kernel or its SELinux policy rejects."""
     labels = (f",context={_SELINUX_LABEL}", "") if _SELINUX.exists() else ("",)
     for options in (f"mode={_MODE:o}{swap}{label}" for label in labels for swap in (",noswap", "")):
@@ -128,9 +128,9 @@ def _mount(path: Path) -> None:
             return
         if ctypes.get_errno() != errno.EINVAL:
             break
-    raise _error(path)
+    raise _make_errno_error(path)
 
 
-def _error(path: Path) -> OSError:
+def _make_errno_error(path: Path) -> OSError:
     number = ctypes.get_errno()
     return OSError(number, os.strerror(number), str(path))

@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.data_mounts import mounted
+from consensus.model.data_mounts import list_secret_and_config_mounts
 from consensus.model.mounts import BindMount, DataKind, ScratchMount, VolumeMount, normalize_path
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.labels import SECRET_VARIABLES
@@ -86,7 +86,7 @@ class DeliveredData(Struct, frozen=True, kw_only=True):
     env_file: str = ""
     has_references: bool = False
 
-    def added_to(self, spec: ContainerSpec) -> ContainerSpec:
+    def add_to_spec(self, spec: ContainerSpec) -> ContainerSpec:
         """Return a copy of `spec` with these mounts and environment variables added."""
         if self == NOTHING_DELIVERED:
             return spec
@@ -97,7 +97,7 @@ class DeliveredData(Struct, frozen=True, kw_only=True):
 NOTHING_DELIVERED = DeliveredData()
 
 
-def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
+def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataPlan:
     """Plan how to deliver the secrets and configs of one of a replica's containers.
 
     `folder` is that container's own folder on the node.
@@ -107,13 +107,13 @@ def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
     others = set(map(normalize_path, _list_other_mounts(settings)))
     mount_points = others.union(whole)
     mounts = {path: _bind(folder, path) for path in whole}
-    for kind, mount in mounted(settings):
+    for kind, mount in list_secret_and_config_mounts(settings):
         value = DataVersion(kind, mount.name, mount.used_version)
         if mount.env is not None:
             variables[mount.env] = value
             continue
         path = mount.path(kind)
-        around = _find_nearest(path, mount_points)
+        around = _find_innermost_folder(path, mount_points)
         usual = next((known for known in DEFAULT_FOLDERS if path.startswith(f"{known}/")), path)
         shown = path if mount.writable else around if around and around not in others else usual
         mounts[shown] = _bind(folder, shown, writable=mount.writable)
@@ -130,7 +130,7 @@ def data_plan(settings: ContainerSettings, folder: Path) -> DataPlan:
             )
         )
     empty = [f"{normalize_path(each.mount_path)}/{name}" for each in settings.data_directories for name in each.empty]
-    points = sorted(path for path in others.difference(empty) if _find_nearest(path, mount_points) in mounts)
+    points = sorted(path for path in others.difference(empty) if _find_innermost_folder(path, mount_points) in mounts)
     return DataPlan(
         files=tuple(files),
         variables=variables,
@@ -146,7 +146,7 @@ def _list_other_mounts(settings: ContainerSettings) -> list[str]:
     return [*(mount.mount_path for mount in mounts), *settings.anonymous_volumes]
 
 
-def _find_nearest(path: str, folders: Collection[str]) -> str | None:
+def _find_innermost_folder(path: str, folders: Collection[str]) -> str | None:
     """Return the innermost of `folders` that contains `path`; None if none does."""
     return next((parent for parent in map(str, PurePosixPath(path).parents) if parent in folders), None)
 

@@ -15,7 +15,17 @@ import msgspec
 import trio
 
 from consensus.model.backup import BackupSchedule
-from runtime.databases.catalog import Base, BaseFacts, Catalog, Chunk, Damage, Entry, History, parse_damage, parse_entry
+from runtime.databases.catalog import (
+    Base,
+    BaseFacts,
+    Catalog,
+    Chunk,
+    DamageMarker,
+    Entry,
+    History,
+    parse_damage,
+    parse_entry,
+)
 from runtime.volumes import browsing
 from runtime.volumes.archives import sealing
 from runtime.volumes.archives.archive import ArchiveError
@@ -94,28 +104,28 @@ class WalArchive:
         `owner` defaults to this schedule.
         """
         history = History(owner or self.owner, line, system)
-        if (key := await self._find_key(history)) is None:
+        if (key := await self._derive_history_key(history)) is None:
             return history
         return History(history.owner, line, system, hashlib.sha256(b"name" + key.secret).hexdigest()[:8])
 
     async def can_read(self, history: History) -> bool:
         return not history.key or history == await self.name_history(history.line, history.system, history.owner)
 
-    async def _find_key(self, history: History) -> sealing.Key | None:
+    async def _derive_history_key(self, history: History) -> sealing.Key | None:
         if self._passphrase is None:
             return None
         return await trio.to_thread.run_sync(_derive_key, self._passphrase, history.owner, history.system)
 
     async def write(self, entry: Entry, data: bytes) -> None:
-        key = await self._find_key(entry.history)
+        key = await self._derive_history_key(entry.history)
 
         async def pack() -> AsyncIterator[bytes]:
-            yield await trio.to_thread.run_sync(_pack, data, key)
+            yield await trio.to_thread.run_sync(_compress_and_encrypt, data, key)
 
         await self._open_store(self.owner).write(entry.name, pack())
 
     async def read(self, entry: Entry) -> bytes:
-        key = await self._find_key(entry.history) if entry.history.key else None
+        key = await self._derive_history_key(entry.history) if entry.history.key else None
         packed = bytearray()
         async with self._open_store(entry.history.owner).read(entry.name) as pieces:
             async for piece in pieces:
@@ -147,9 +157,9 @@ class WalArchive:
         async def pack() -> AsyncIterator[bytes]:
             yield b""
 
-        await self._open_store(self.owner).write(Damage(entry).name, pack())
+        await self._open_store(self.owner).write(DamageMarker(entry).name, pack())
 
-    async def remove(self, objects: Iterable[Entry | Damage]) -> None:
+    async def remove(self, objects: Iterable[Entry | DamageMarker]) -> None:
         await self._open_store(self.owner).remove_many(
             await trio.to_thread.run_sync(lambda: [each.name for each in objects])
         )
@@ -159,11 +169,11 @@ OpenArchive = Callable[[str, str], WalArchive]
 """Opens a WAL archive, given a volume and an archive name from `list_archives`. Raises StoreError."""
 
 
-def _pack(data: bytes, key: sealing.Key | None) -> bytes:
+def _compress_and_encrypt(data: bytes, key: sealing.Key | None) -> bytes:
     packed = DumpPacker("zstd").pack(data, is_last=True)
     if key is None:
         return packed
-    sealer = sealing.Sealer(key)
+    sealer = sealing.StreamEncryptor(key)
     return sealer.seal(packed) + sealer.finish()
 
 

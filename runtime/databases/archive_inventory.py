@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import format_for_command, short
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from runtime.databases.archive import OpenArchive, WalArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.catalog import Base, BaseFacts, Catalog, History
-from runtime.databases.histories import Span
+from runtime.databases.histories import RestorableSpan
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
@@ -32,7 +32,7 @@ _MAX_CACHED_FACTS = 1000
 
 
 @dataclass(frozen=True)
-class Source:
+class ScheduleArchive:
     """One backup schedule's WAL archive, with the index of its objects."""
 
     schedule: str
@@ -48,15 +48,15 @@ class ArchiveInventory:
     """
 
     namespace: str
-    sources: dict[str, Source] = field(default_factory=dict)
+    sources: dict[str, ScheduleArchive] = field(default_factory=dict)
     failures: dict[str, str] = field(default_factory=dict)
-    spans: list[Span] = field(default_factory=list)
+    spans: list[RestorableSpan] = field(default_factory=list)
 
-    def explain_locked(self, spans: Iterable[Span]) -> dict[str, str]:
+    def explain_undecryptable(self, spans: Iterable[RestorableSpan]) -> dict[str, str]:
         """For each schedule whose passphrase cannot decrypt some of `spans`, describe the problem and the remedy."""
         locked, problems = [each for each in spans if each.is_locked], {}
         for name in sorted({each.schedule for each in locked}):
-            times = ", ".join([describe_times(each) for each in locked if each.schedule == name][-3:])
+            times = ", ".join([describe_time_range(each) for each in locked if each.schedule == name][-3:])
             has_one = self.sources[name].archive.is_encrypted
             cause = "that its passphrase cannot decrypt" if has_one else "that is encrypted, and it has no passphrase"
             command = (
@@ -68,25 +68,25 @@ class ArchiveInventory:
         return problems
 
 
-def format_second(at_s: float) -> str:
+def format_utc_second(at_s: float) -> str:
     return f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
 
 
-def describe_times(span: Span) -> str:
-    return f"{format_second(span.first_s)} to {format_second(span.last_s)}"
+def describe_time_range(span: RestorableSpan) -> str:
+    return f"{format_utc_second(span.first_s)} to {format_utc_second(span.last_s)}"
 
 
-def describe_origin(span: Span) -> str:
+def describe_origin(span: RestorableSpan) -> str:
     """Describe a span's history for users, including its origin where known."""
     parts, facts = ["the current data"] if span.is_present else [], span.facts
     if facts is not None and facts.cluster:
         parts.append(f"node {facts.node[:64]} of cluster {facts.cluster[:64]}")
     if facts is not None and facts.size_bytes is not None:
-        parts.append(size_text(facts.size_bytes))
+        parts.append(format_size(facts.size_bytes))
     return f"history {span.history.id}" + (f" ({', '.join(parts)})" if parts else "")
 
 
-def list_problems(problems: Mapping[str, str]) -> list[str]:
+def format_schedule_problems(problems: Mapping[str, str]) -> list[str]:
     return [f"schedule {short(name)}: {problem}" for name, problem in problems.items()]
 
 
@@ -130,17 +130,20 @@ class ArchiveInspector:
 
     async def _read(
         self, volume: str, schedule: str, archiver: Archiver | None, line: str | None, is_fresh: bool
-    ) -> tuple[Source, list[Span]]:
+    ) -> tuple[ScheduleArchive, list[RestorableSpan]]:
         if archiver is not None and is_fresh:
             with trio.move_on_after(_FLUSH_TIMEOUT_S):
                 await archiver.flush()
         present, catalog = (archiver and not is_fresh and archiver.listing) or (None, None)
         archive = self._open_archive(volume, schedule)
-        source, spans = Source(schedule, archive, catalog or await archive.read_catalog()), list[Span]()
+        source, spans = (
+            ScheduleArchive(schedule, archive, catalog or await archive.read_catalog()),
+            list[RestorableSpan](),
+        )
         locked = {each for each in source.catalog.histories if not await archive.can_read(each)}
         deadline_s = math.inf if is_fresh else trio.current_time() + _FACTS_TIMEOUT_S
         for history in source.catalog.histories:
-            facts = None if history in locked else await self._read_facts(source, history, deadline_s)
+            facts = None if history in locked else await self._read_newest_base_facts(source, history, deadline_s)
             is_present = (history.owner, history.line) == (archive.owner, line)
             found = await trio.to_thread.run_sync(_list_spans, source, history)
             if found and archiver is not None and history == present and archiver.status.until_s:
@@ -148,14 +151,16 @@ class ArchiveInspector:
             spans += [replace(each, facts=facts, is_present=is_present, is_locked=history in locked) for each in found]
         return source, spans
 
-    async def _read_facts(self, source: Source, history: History, deadline_s: float) -> BaseFacts | None:
+    async def _read_newest_base_facts(
+        self, source: ScheduleArchive, history: History, deadline_s: float
+    ) -> BaseFacts | None:
         """Return the metadata of the history's newest base backup, or else of the previous one, or None.
 
         Read errors are only logged here. A restore reports them if it needs that base backup.
         """
         if len(self._facts) > _MAX_CACHED_FACTS:
             self._facts.clear()
-        for base in list(await trio.to_thread.run_sync(source.catalog.map_bases, history))[:-3:-1]:
+        for base in list(await trio.to_thread.run_sync(source.catalog.map_bases_to_backups, history))[:-3:-1]:
             if base not in self._facts:
                 with trio.move_on_at(deadline_s):
                     try:
@@ -167,10 +172,10 @@ class ArchiveInspector:
         return None
 
 
-def _list_spans(source: Source, history: History) -> list[Span]:
+def _list_spans(source: ScheduleArchive, history: History) -> list[RestorableSpan]:
     catalog = source.catalog
     return [
-        Span(
+        RestorableSpan(
             schedule=source.schedule,
             history=history,
             first_s=chain.seconds[0],

@@ -24,8 +24,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.database import ARCHIVE_PERIOD_S
 from runtime.backoff import Backoff
 from runtime.databases.archive import MAX_CHUNK_BYTES, WalArchive
-from runtime.databases.catalog import Base, BaseFacts, Catalog, Chunk, Damage, Entry, Fork, History
-from runtime.databases.positions import Timeline, floor_to_segment, name_segment
+from runtime.databases.catalog import Base, BaseFacts, Catalog, Chunk, DamageMarker, Entry, Fork, History
+from runtime.databases.positions import Timeline, floor_to_segment, format_segment_name
 from runtime.databases.server import Server, WalClockReading
 from runtime.databases.services import ArchiveStatus
 from runtime.databases.session import QueryFailed, SessionLost, describe_first_error
@@ -190,10 +190,10 @@ class Archiver:
         self._wanted.set()
         await self._flushed.wait()
 
-    async def read_moment(self) -> WalClockReading | None:
+    async def read_wal_clock(self) -> WalClockReading | None:
         """Return the server's WAL position and time, for a base backup; None if the query fails."""
         try:
-            return await self._server.read_moment()
+            return await self._server.read_wal_clock()
         except (QueryFailed, SessionLost) as error:
             log.warning("backup_is_no_base", reason=str(error))
         return None
@@ -207,7 +207,7 @@ class Archiver:
             log.info("database_not_measured", reason=describe_first_error(errors))
         return size_bytes
 
-    async def is_empty(self) -> bool:
+    async def is_database_empty(self) -> bool:
         """Return whether the server has no tables; False if the query fails."""
         try:
             return not await self._server.has_tables()
@@ -215,7 +215,7 @@ class Archiver:
             log.info("database_not_measured", reason=str(error))
         return False
 
-    def add_base(
+    def register_base_backup(
         self, before: WalClockReading, after: WalClockReading, number: int, size_bytes: int | None = None
     ) -> None:
         """Register the stored backup `number` as a base backup.
@@ -253,7 +253,7 @@ class Archiver:
         async with self._reviewing:
             expired = await trio.to_thread.run_sync(run.catalog.list_expired, run.history)
             for each in expired:
-                if not isinstance(each, Damage):
+                if not isinstance(each, DamageMarker):
                     run.catalog.discard(each)
         await run.archive.remove(expired)
 
@@ -266,7 +266,7 @@ class Archiver:
             log.warning("wal_not_archived", slot=self._slot, reason=problem)
         self._run, pending_bytes = None, self.status.pending_bytes
         try:
-            pending_bytes = (await self._server.read_moment()).flushed - await self._server.provide_slot(self._slot)
+            pending_bytes = (await self._server.read_wal_clock()).flushed - await self._server.ensure_slot(self._slot)
             if pending_bytes > self._deps.most_pending_bytes:
                 await self._server.drop_slots(self._slot)
         except QueryFailed as error:
@@ -274,15 +274,15 @@ class Archiver:
         self.status = ArchiveStatus(until_s=self.status.until_s, pending_bytes=pending_bytes, problem=problem)
 
     async def _step(self, is_wanted: bool) -> None:
-        run = self._run or await self._list_target()
-        has_new_base = await self._record_bases(run)
+        run = self._run or await self._load_target_state()
+        has_new_base = await self._write_new_base_objects(run)
         if run.is_relisted:
-            await self._check_base(run)
+            await self._recheck_base_backup(run)
         now = await self._poll_server(run)
         is_due = now.transactions != run.quiet and trio.current_time() - run.sent_s >= ARCHIVE_PERIOD_S
         if is_wanted or is_due or now.flushed - run.position >= 2 * MAX_CHUNK_BYTES:
             await self._send(run, now)
-            run.has_base = run.has_base or await trio.to_thread.run_sync(_has_base, run)
+            run.has_base = run.has_base or await trio.to_thread.run_sync(_has_usable_base_backup, run)
         self._run = run
         self._update_status(run, now)
         if has_new_base:
@@ -290,12 +290,12 @@ class Archiver:
         if self._needs_base or not run.has_base:
             await self._deps.order_base()
 
-    async def _check_base(self, run: _TargetState) -> None:
+    async def _recheck_base_backup(self, run: _TargetState) -> None:
         had_base, run.is_relisted = run.has_base, False
-        run.has_base = await trio.to_thread.run_sync(_has_base, run)
+        run.has_base = await trio.to_thread.run_sync(_has_usable_base_backup, run)
         if had_base and not run.has_base and not self._needs_base:
             await self._report_gap("the base backups for its newest commits were deleted from the target")
-        await self._rewind(run)
+        await self._rewind_if_no_base(run)
 
     async def _poll_server(self, run: _TargetState) -> WalClockReading:
         """Query the server's WAL position, and update the status.
@@ -303,7 +303,7 @@ class Archiver:
         If there are no new commits, the archive counts as complete up to now.
         """
         looked_s = self._looked_s = trio.current_time()
-        now = await self._server.read_moment()
+        now = await self._server.read_wal_clock()
         if now.transactions == run.quiet:
             run.until_s, run.complete_s = now.at_s, looked_s
         if run is self._run:
@@ -316,35 +316,35 @@ class Archiver:
         if run.has_base:
             self.complete_s = max(self.complete_s, run.complete_s)
 
-    async def _list_target(self) -> _TargetState:
+    async def _load_target_state(self) -> _TargetState:
         """List the target, and determine the WAL position at which to resume uploading."""
         # # Create the slot first, so that the server retains its WAL even while the target is unreachable.
-        kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
+        kept_from = floor_to_segment(await self._server.ensure_slot(self._slot), self._segment_bytes)
         archive, timelines = self._deps.open_archive(), await self._server.list_timelines()
         history = await archive.name_history(self._deps.line, self._server.facts.system)
         await archive.prepare()
         run = _TargetState(archive, history, await archive.read_catalog(), timelines)
-        gap = await trio.to_thread.run_sync(self._find_position, run, kept_from)
+        gap = await trio.to_thread.run_sync(self._set_resume_position, run, kept_from)
         self._last_run = run
-        if run.position > (await self._server.read_moment()).flushed:
+        if run.position > (await self._server.read_wal_clock()).flushed:
             await self._deps.renew_line()
             raise VolumeError("the data was reverted to an earlier state, which starts a new archive")
         if gap:
             await self._report_gap(gap)
-        await self._rewind(run)
+        await self._rewind_if_no_base(run)
         return run
 
-    async def _rewind(self, run: _TargetState) -> None:
+    async def _rewind_if_no_base(self, run: _TargetState) -> None:
         """Rewind the upload position to the start of the oldest retained segment if there is no base backup.
 
         A new base backup needs the whole segment in which it starts, and an idle server may stay in one segment for
         days.
         """
         if not run.has_base:
-            kept_from = floor_to_segment(await self._server.provide_slot(self._slot), self._segment_bytes)
+            kept_from = floor_to_segment(await self._server.ensure_slot(self._slot), self._segment_bytes)
             run.position, run.quiet, run.sent_s = min(run.position, kept_from), "", -math.inf
 
-    async def _record_bases(self, run: _TargetState) -> bool:
+    async def _write_new_base_objects(self, run: _TargetState) -> bool:
         """Write a `Base` object for each newly registered base backup. Return whether there were any."""
         has_any = bool(self._new_bases)
         while self._new_bases:
@@ -359,19 +359,19 @@ class Archiver:
             self._needs_base, run.quiet, run.sent_s = False, "", -math.inf
         return has_any
 
-    def _find_position(self, run: _TargetState, kept_from: int) -> str:
+    def _set_resume_position(self, run: _TargetState, kept_from: int) -> str:
         """Set `position` and `has_base` of `run` from the target's catalog, and check for a new gap.
 
         Returns a sentence that describes the gap, or "" if there is none.
         """
-        ends, limit, archived = run.catalog.map_ends(run.history), math.inf, None
+        ends, limit, archived = run.catalog.map_timeline_ends(run.history), math.inf, None
         for timeline in reversed(run.timelines):
             if timeline.number in ends:
                 archived = int(min(ends[timeline.number], limit))
                 break
             limit = floor_to_segment(timeline.begin, self._segment_bytes)
         run.position = kept_from if archived is None else max(archived, kept_from)
-        run.has_base = _has_base(run)
+        run.has_base = _has_usable_base_backup(run)
         last_ms = max((chain.until_ms for chain in run.catalog.list_chains(run.history)), default=0)
         since = f" after {format_utc(last_ms / 1000)}" if last_ms else ""
         if archived is not None and archived < kept_from:
@@ -389,7 +389,7 @@ class Archiver:
     async def _write(self, run: _TargetState, entry: Entry, data: bytes) -> None:
         await run.archive.write(entry, data)
         if entry in run.catalog.damaged:
-            await run.archive.remove([Damage(entry)])
+            await run.archive.remove([DamageMarker(entry)])
             run.catalog.damaged.discard(entry)
         run.catalog.add(entry)
 
@@ -397,7 +397,7 @@ class Archiver:
         """Upload the WAL that contains all commits up to the moment `before`."""
         before_s = self._looked_s
         await self._server.commit_mark()
-        after, until_ms = await self._server.read_moment(), math.floor(before.at_s * 1000)
+        after, until_ms = await self._server.read_wal_clock(), math.floor(before.at_s * 1000)
         while run.position < after.flushed:
             timeline, limit = self._locate_timeline(run, run.position)
             end = int(min(run.position + MAX_CHUNK_BYTES, limit, after.flushed))
@@ -428,7 +428,7 @@ class Archiver:
         while (position := chunk.start + len(data)) < chunk.end:
             offset = position % self._segment_bytes
             size = min(_READ_BYTES, chunk.end - position, self._segment_bytes - offset)
-            name = name_segment(chunk.timeline, position, self._segment_bytes)
+            name = format_segment_name(chunk.timeline, position, self._segment_bytes)
             piece = await self._server.read_file(f"pg_wal/{name}", offset, size)
             if len(piece) != size:
                 raise QueryFailed(f"its file {name} is too short")
@@ -436,7 +436,7 @@ class Archiver:
         return bytes(data)
 
 
-def _has_base(run: _TargetState) -> bool:
+def _has_usable_base_backup(run: _TargetState) -> bool:
     children = {each.parent: each.begin for each in run.timelines}
     return any(
         # # Check against the server's timelines, because the `Fork` object may not be uploaded yet.

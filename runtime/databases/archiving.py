@@ -26,11 +26,11 @@ from consensus.model.database import DataFacts
 from consensus.model.namespace import format_for_command, short
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.backups.stack_backups import archives_wal, get_stack_backup
-from consensus.queries.security.owners import explain_stop
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import list_archiving_schedules
 from consensus.queries.volumes.volume_groups import is_in_pool
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases import archiver
@@ -41,7 +41,7 @@ from runtime.databases.server import Server, ServerFacts
 from runtime.databases.services import ArchiveStatus
 from runtime.volumes.results import VolumeBusy
 
-LATE_S = 120.0
+MAX_ARCHIVE_LAG_S = 120.0
 """The maximum age of the oldest unarchived commit before an alert is raised."""
 _BASE_RETRY_S = 300.0
 _NO_POOL = "base backups need snapshots, and its volume is not in the storage pool"
@@ -59,7 +59,7 @@ class _Progress(Struct):
     until_s: float | None = None
 
 
-class _Target(Struct, frozen=True, kw_only=True):
+class _ArchiveDestination(Struct, frozen=True, kw_only=True):
     """A destination for the WAL: a backup schedule, or the cluster's backup policy.
 
     Attributes:
@@ -77,7 +77,7 @@ class _Target(Struct, frozen=True, kw_only=True):
     command: str
 
 
-class Archiving:
+class ArchiverManager:
     """Runs the WAL archivers of one server and reports their status, for one run of its container.
 
     `get_problem` returns the reason why the node has no session with the server, or why the server's base backups are
@@ -116,16 +116,16 @@ class Archiving:
 
     @property
     def status(self) -> dict[str, ArchiveStatus]:
-        return {name: self._describe_archive(name) for name in self._map_schedules()}
+        return {name: self._compute_archive_status(name) for name in self._collect_destinations()}
 
-    def _map_schedules(self) -> dict[str, _Target]:
+    def _collect_destinations(self) -> dict[str, _ArchiveDestination]:
         state = self._fsm.state
         data = state.databases[self._app].data if self._app in state.databases else None
         if data is None:
             return {}
         stack, policy = self._spec.namespace, state.backup_policy
         targets = {
-            each.name: _Target(
+            each.name: _ArchiveDestination(
                 settings=(each.created_at_s, each.spec.target, each.spec.passphrase_sealed),
                 idle=self._explain_idle(each),
                 is_running=each.running is not None,
@@ -138,7 +138,7 @@ class Archiving:
         if policy is not None and archives_wal(state, data.volume):
             row = get_stack_backup(state, stack)
             # # `failures` stays 0, because the leader already retries the policy's failed backups.
-            targets[POLICY_ARCHIVE] = _Target(
+            targets[POLICY_ARCHIVE] = _ArchiveDestination(
                 settings=(policy.created_at_s, policy.access),
                 is_running=row.is_requested or row.running is not None,
                 order=RequestStackBackups((stack,)),
@@ -151,11 +151,11 @@ class Archiving:
         state = self._fsm.state
         if schedule.spec.suspended:
             return "the schedule is suspended"
-        stop = explain_stop(state, "backup-schedule", schedule.name, clock.now_s())
+        stop = explain_stopped_delegate(state, "backup-schedule", schedule.name, clock.now_s())
         return stop or ("" if is_in_pool(state, schedule.spec.volume) else _NO_POOL)
 
-    def _describe_archive(self, name: str) -> ArchiveStatus:
-        schedule, now_s = self._map_schedules()[name], trio.current_time()
+    def _compute_archive_status(self, name: str) -> ArchiveStatus:
+        schedule, now_s = self._collect_destinations()[name], trio.current_time()
         progress, idle = self._progress.setdefault(name, _Progress(now_s)), schedule.idle
         if (running := self.archivers.get(name)) is None:
             status = ArchiveStatus(problem=idle or self._get_problem())
@@ -171,16 +171,16 @@ class Archiving:
             return status
         return replace(status, lag_s=now_s - progress.since_s)
 
-    def _select_archived(self) -> dict[str, Hashable]:
+    def _select_active_schedules(self) -> dict[str, Hashable]:
         """Return the schedules that receive the WAL, each with the settings that its archiver depends on."""
-        return {name: each.settings for name, each in self._map_schedules().items() if not each.idle}
+        return {name: each.settings for name, each in self._collect_destinations().items() if not each.idle}
 
     async def run_archivers(self, server: Server, data: DataFacts, describe_data: Callable[[], DataFacts]) -> None:
         """Run an archiver for each active schedule, and return when the schedules or the data change.
 
         The archivers share the session with the server, so they all stop if it is lost.
         """
-        wanted = self._select_archived()
+        wanted = self._select_active_schedules()
         await server.drop_slots(archiver.SLOT_PREFIX, kept=[archiver.slot_name(name) for name in wanted])
         try:
             async with trio.open_nursery() as nursery:
@@ -191,7 +191,7 @@ class Archiving:
                     deps = self._make_archiver_deps(name, server.facts, data)
                     self.archivers[name] = Archiver(name, server, deps)
                     nursery.start_soon(self.archivers[name].run)
-                while wanted == self._select_archived() and data == describe_data():  # noqa: ASYNC110
+                while wanted == self._select_active_schedules() and data == describe_data():  # noqa: ASYNC110
                     await trio.sleep(1.0)
                 nursery.cancel_scope.cancel()
         finally:
@@ -213,24 +213,24 @@ class Archiving:
             open_archive=partial(self._open_archive, data.volume, name),
             order_base=partial(self._request_base_backup, name),
             report_gap=partial(self._report_gap, name),
-            renew_line=partial(self._renew_line, data.volume),
+            renew_line=partial(self._renew_data_lineage, data.volume),
             most_pending_bytes=math.inf if size_bytes is None else size_bytes / 4,
         )
 
     async def _request_base_backup(self, name: str) -> None:
-        schedules, now_s = self._map_schedules(), trio.current_time()
+        schedules, now_s = self._collect_destinations(), trio.current_time()
         if name not in schedules or any(each.is_running for each in schedules.values()):
             return
         # # Each new backup expires an older one, so request another only after a failure.
         is_due = name not in self._ordered_s or (
             schedules[name].failures and now_s - self._ordered_s[name] > _BASE_RETRY_S
         )
-        if is_due and (await try_command(self._proposer, schedules[name].order)).is_accepted:
+        if is_due and (await try_propose(self._proposer, schedules[name].order)).is_accepted:
             self._ordered_s[name] = now_s
 
-    async def _renew_line(self, volume: str) -> None:
+    async def _renew_data_lineage(self, volume: str) -> None:
         copy = find_live_copy(self._fsm.state, volume, self._node_id)
-        attempt = await try_command(self._proposer, RenewCopy(volume, self._node_id, copy.engine_name if copy else ""))
+        attempt = await try_propose(self._proposer, RenewCopy(volume, self._node_id, copy.engine_name if copy else ""))
         if not attempt.is_accepted:
             raise VolumeBusy(attempt.problem)
 
@@ -240,7 +240,7 @@ class Archiving:
             f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}. `hivemind"
             " database info"
             f" {format_for_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
-            f" alert ack {AlertKind.ARCHIVE_GAP.id_of(self._app)}` resolves this alert"
+            f" alert ack {AlertKind.ARCHIVE_GAP.get_lifecycle_id(self._app)}` resolves this alert"
         )
         await self._reconcile_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
@@ -258,7 +258,7 @@ class Archiving:
                 await self._record_late_archives(status)
 
     async def _reconcile_late_alert(self, status: dict[str, ArchiveStatus]) -> None:
-        schedules = self._map_schedules()
+        schedules = self._collect_destinations()
         if late := sorted(name for name, archive in status.items() if _is_late(archive)):
             name, until_s = late[0], self._progress[late[0]].until_s
             commits = "the newer commits" if until_s is None else f"the commits since {format_utc(until_s)}"
@@ -277,7 +277,7 @@ class Archiving:
         if archive.problem:
             return archive.problem
         if archive.until_s is None and running is not None and running.listing is not None:
-            command = self._map_schedules()[name].command
+            command = self._collect_destinations()[name].command
             return f"it has no base backup for them; `{command}` creates one"
         return "it does not respond, or is too slow for the WAL"
 
@@ -296,17 +296,17 @@ class Archiving:
             if _is_late(archive) or (name in known and not _is_current(archive))
         }
         if late != known:
-            await try_command(self._proposer, ReportArchives(self._app, late))
+            await try_propose(self._proposer, ReportArchives(self._app, late))
 
     async def _reconcile_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
         """Raise the database's alert of the given kind, or resolve it if `message` is empty."""
         problem = Problem(severity, f"app/{self._app}", message) if message else None
         for command in list(reconcile_alert(self._fsm.state, kind, self._app, problem, clock.now_s())):
-            await try_command(self._proposer, command)
+            await try_propose(self._proposer, command)
 
 
 def _is_late(archive: ArchiveStatus) -> bool:
-    return archive.lag_s is not None and archive.lag_s > LATE_S
+    return archive.lag_s is not None and archive.lag_s > MAX_ARCHIVE_LAG_S
 
 
 def _is_current(archive: ArchiveStatus) -> bool:

@@ -6,7 +6,7 @@ starts with the object's `History`, which identifies one unbroken lineage of the
     HISTORY.wal.TIMELINE.START.END.UNTIL      a `Chunk`: a range of WAL
     HISTORY.fork.TIMELINE.PARENT.BEGIN.START  a `Fork`: the start of a timeline
     HISTORY.base.TIMELINE.START.END.AT.NUMBER a `Base`: describes a base backup
-    NAME.damaged                              a `Damage`: marks the object NAME as damaged
+    NAME.damaged                              a `DamageMarker`: marks the object NAME as damaged
 
 WAL positions are hexadecimal, and times are Unix milliseconds. Future versions must still be able to read these names.
 """
@@ -71,7 +71,7 @@ class Chunk(Struct, frozen=True, order=True):
 
     @property
     def name(self) -> str:
-        return self.history.name("wal", *_encode(self.timeline, self.start, self.end), str(self.until_ms))
+        return self.history.name("wal", *_format_hex_fields(self.timeline, self.start, self.end), str(self.until_ms))
 
 
 class Fork(Struct, frozen=True):
@@ -87,7 +87,7 @@ class Fork(Struct, frozen=True):
     @property
     def name(self) -> str:
         own = self.timeline
-        return self.history.name("fork", *_encode(own.number, own.parent, own.begin, self.start))
+        return self.history.name("fork", *_format_hex_fields(own.number, own.parent, own.begin, self.start))
 
 
 class Base(Struct, frozen=True):
@@ -108,7 +108,7 @@ class Base(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        fields = *_encode(self.timeline, self.start, self.end), str(self.at_ms), str(self.number)
+        fields = *_format_hex_fields(self.timeline, self.start, self.end), str(self.at_ms), str(self.number)
         return self.history.name("base", *fields)
 
 
@@ -128,7 +128,7 @@ class BaseFacts(Struct, frozen=True, kw_only=True):
 Entry = Chunk | Fork | Base
 
 
-class Damage(Struct, frozen=True):
+class DamageMarker(Struct, frozen=True):
     """A marker for an archive entry that verification could not read.
 
     For a `Base`, either the object itself or the base backup that it describes is unreadable. The entry stays in the
@@ -142,7 +142,7 @@ class Damage(Struct, frozen=True):
         return self.entry.name + _DAMAGED
 
 
-def _encode(*numbers: int) -> list[str]:
+def _format_hex_fields(*numbers: int) -> list[str]:
     return [f"{number:08X}" for number in numbers]
 
 
@@ -160,12 +160,12 @@ def parse_entry(name: str) -> Entry | None:
     return entry if entry is not None and entry.name == name else None
 
 
-def parse_damage(name: str) -> Damage | None:
+def parse_damage(name: str) -> DamageMarker | None:
     entry = parse_entry(name.removesuffix(_DAMAGED)) if name.endswith(_DAMAGED) else None
-    return None if entry is None else Damage(entry)
+    return None if entry is None else DamageMarker(entry)
 
 
-class Chain(Struct, frozen=True):
+class RestoreChain(Struct, frozen=True):
     """A base backup and the gap-free WAL that follows it.
 
     Attributes:
@@ -199,7 +199,7 @@ class Catalog:
     """An in-memory index of the objects in a WAL archive and of its schedule's backups.
 
     Attributes:
-        damaged: the entries that have a `Damage` marker. No chain uses them, and they are not `in` the catalog.
+        damaged: the entries that have a `DamageMarker` marker. No chain uses them, and they are not `in` the catalog.
     """
 
     def __init__(self, entries: Iterable[Entry], backups: Iterable[BackupName], damaged: Iterable[Entry] = ()) -> None:
@@ -242,13 +242,13 @@ class Catalog:
     def list_entries(self, history: History) -> list[Entry]:
         return list(self._entries.get(history, ()))
 
-    def map_bases(self, history: History) -> dict[Base, str]:
+    def map_bases_to_backups(self, history: History) -> dict[Base, str]:
         """Map each base whose backup still exists to the name of that backup, oldest first."""
         bases = sorted((each for each in self.list_entries(history) if isinstance(each, Base)), key=lambda b: b.number)
         names = {base: self.find_backup(base) for base in bases}
         return {base: name for base, name in names.items() if name is not None}
 
-    def map_ends(self, history: History) -> dict[int, int]:
+    def map_timeline_ends(self, history: History) -> dict[int, int]:
         """Return the position up to which each timeline is archived."""
         chunks = sorted(each for each in self.list_entries(history) if isinstance(each, Chunk))
         ends: dict[int, int] = {}
@@ -264,8 +264,8 @@ class Catalog:
             found, timeline = [fork, *found], fork.parent
         return found
 
-    def _iterate_chains(self, history: History, bases: Iterable[Base], *, skips: bool) -> Iterator[Chain]:
-        entries, names = self.list_entries(history), self.map_bases(history)
+    def _iterate_chains(self, history: History, bases: Iterable[Base], *, skips: bool) -> Iterator[RestoreChain]:
+        entries, names = self.list_entries(history), self.map_bases_to_backups(history)
         chunks: dict[int, list[Chunk]] = defaultdict(list)
         for chunk in sorted(each for each in entries if isinstance(each, Chunk)):
             chunks[chunk.timeline].append(chunk)
@@ -279,24 +279,26 @@ class Catalog:
                 covered_ms = chain.until_ms
                 yield chain
 
-    def list_chains(self, history: History) -> list[Chain]:
+    def list_chains(self, history: History) -> list[RestoreChain]:
         """Return one chain for each gap-free period of the history, oldest first."""
-        return list(self._iterate_chains(history, self.map_bases(history), skips=True))
+        return list(self._iterate_chains(history, self.map_bases_to_backups(history), skips=True))
 
-    def iterate_chains_to(self, history: History, at_s: float | None) -> Iterator[Chain]:
+    def iterate_chains_to(self, history: History, at_s: float | None) -> Iterator[RestoreChain]:
         """Yield every chain that can restore the Unix time `at_s`, newest base backup first.
 
         If `at_s` is None, yield every chain that can restore some point in time.
         """
-        bases = [base for base in reversed(self.map_bases(history)) if at_s is None or base.at_ms <= at_s * 1000]
+        bases = [
+            base for base in reversed(self.map_bases_to_backups(history)) if at_s is None or base.at_ms <= at_s * 1000
+        ]
         chains = self._iterate_chains(history, bases, skips=False)
         return (chain for chain in chains if chain.until_ms and (at_s is None or at_s <= chain.seconds[1]))
 
-    def find_chain(self, history: History, at_s: float) -> Chain | None:
+    def find_chain(self, history: History, at_s: float) -> RestoreChain | None:
         """Return the chain with the newest base backup that can restore the Unix time `at_s`, or None."""
         return next(self.iterate_chains_to(history, at_s), None)
 
-    def _make_need_test(self, history: History, *, is_present: bool) -> Callable[[Entry], bool]:
+    def _make_retention_predicate(self, history: History, *, is_present: bool) -> Callable[[Entry], bool]:
         # # Keep the WAL of a base that is marked as damaged, because its backup may be repaired.
         entries = (*self.list_entries(history), *(each for each in list(self.damaged) if each.history == history))
         bases = {each for each in entries if isinstance(each, Base) and self.find_backup(each)}
@@ -312,28 +314,28 @@ class Catalog:
 
     def list_lost(self, present: History, known: Iterable[Entry]) -> list[Entry]:
         """Return the entries in `known` that a backup still needs, but that are missing or damaged."""
-        is_needed = self._make_need_test(present, is_present=True)
+        is_needed = self._make_retention_predicate(present, is_present=True)
         return [entry for entry in known if entry not in self and is_needed(entry)]
 
-    def list_expired(self, present: History) -> list[Entry | Damage]:
+    def list_expired(self, present: History) -> list[Entry | DamageMarker]:
         """Return this schedule's objects that no backup needs any more.
 
         Objects that belong to other schedules never expire.
         """
-        expired: list[Entry | Damage] = []
+        expired: list[Entry | DamageMarker] = []
         damaged = list(self.damaged)
         for history in sorted({*self.histories, *(each.history for each in damaged)}):
             if history.owner == present.owner:
-                is_needed = self._make_need_test(history, is_present=history == present)
+                is_needed = self._make_retention_predicate(history, is_present=history == present)
                 expired += [entry for entry in self.list_entries(history) if not is_needed(entry)]
                 for entry in (each for each in damaged if each.history == history and not is_needed(each)):
-                    expired += [entry, Damage(entry)]
+                    expired += [entry, DamageMarker(entry)]
         return expired
 
 
 def _build_chain(
     base: Base, backup: str, chunks: Mapping[int, list[Chunk]], children: Mapping[int, Fork]
-) -> Chain | None:
+) -> RestoreChain | None:
     """Build the chain that starts at `base`, by following its WAL across timeline forks.
 
     Returns None if the base backup contains WAL that a failover has abandoned.
@@ -352,5 +354,5 @@ def _build_chain(
                 position, until_ms = chunk.end, max(until_ms, chunk.until_ms if chunk.end <= limit else 0)
                 taken.append((chunk, until_ms))
         if fork is None or position < limit:
-            return Chain(base, backup, taken, until_ms if until_ms >= base.at_ms else 0, (timeline, position))
+            return RestoreChain(base, backup, taken, until_ms if until_ms >= base.at_ms else 0, (timeline, position))
         timeline, position = fork.timeline.number, fork.start

@@ -16,21 +16,21 @@ from consensus.model.namespace import short
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.volumes.databases import find_synchronous_node
 from consensus.queries.volumes.volume_groups import count_copies
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from runtime.databases.services import ServerStatus
-from runtime.databases.sync_replication import RecordDeps, must_wait_for_standby
+from runtime.databases.sync_replication import StreamRecordDeps, must_wait_for_standby
 
 BLOCKED_S = 8.0
 """How long a commit may be blocked before an alert. Dropping an unreachable standby takes less time."""
 UNCONFIRMED_S = 15.0
 """How long commits may lack a synchronous standby before an alert. A move or restart takes less time."""
-STARTING_S = 120.0
+STARTUP_ALERT_AFTER_S = 120.0
 """Replaces `UNCONFIRMED_S` while the server is not yet accepting clients, or is initializing its data."""
 _HELP = "(`hivemind help postgres`)"
 
 
 class CommitAlerts:
-    def __init__(self, app: str, deps: RecordDeps) -> None:
+    def __init__(self, app: str, deps: StreamRecordDeps) -> None:
         self._app = app
         self._deps = deps
         self._confirmed_s = trio.current_time()
@@ -47,14 +47,14 @@ class CommitAlerts:
         is_well = not has_copies or (status.commits == "confirmed" and bool(find_synchronous_node(state, database)))
         if is_well:
             self._confirmed_s = trio.current_time()
-        is_late = trio.current_time() - self._confirmed_s > (UNCONFIRMED_S if is_serving else STARTING_S)
+        is_late = trio.current_time() - self._confirmed_s > (UNCONFIRMED_S if is_serving else STARTUP_ALERT_AFTER_S)
         if blocked_s > BLOCKED_S:
             cause = status.problem or "its standby cannot keep up"
             message = f"the commits of database {short(self._app)} are blocked, waiting for a standby: {cause}"
             await self._match(kind, Severity.CRITICAL, message)
         elif is_well:
             await self._match(kind, Severity.WARNING, "")
-        elif is_late or (is_serving and kind.id_of(self._app) in state.alerts):
+        elif is_late or (is_serving and kind.get_lifecycle_id(self._app) in state.alerts):
             await self._raise_unconfirmed(status)
 
     async def _raise_unconfirmed(self, status: ServerStatus) -> None:
@@ -80,9 +80,9 @@ class CommitAlerts:
     async def _match(self, kind: AlertKind, severity: Severity, message: str) -> None:
         deps = self._deps
         problem = Problem(severity, f"app/{self._app}", f"{message} {_HELP}") if message else None
-        raised = deps.get_state().alerts.get(kind.id_of(self._app))
+        raised = deps.get_state().alerts.get(kind.get_lifecycle_id(self._app))
         if problem and raised and raised.severity is Severity.CRITICAL and severity is not Severity.CRITICAL:
             # # Resolve the critical alert first, so that whoever was paged learns that commits are no longer blocked.
-            await try_command(deps.proposer, ResolveAlert(raised.id))
+            await try_propose(deps.proposer, ResolveAlert(raised.id))
         for command in list(reconcile_alert(deps.get_state(), kind, self._app, problem, clock.now_s())):
-            await try_command(deps.proposer, command)
+            await try_propose(deps.proposer, command)

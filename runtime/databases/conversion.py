@@ -27,9 +27,9 @@ from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import short
 from consensus.queries.volumes.databases import apply_server_image, find_data_mount
 from runtime.databases.dry_run import DryRuns, StartFailed
-from runtime.databases.first_start import read_copy_digest
+from runtime.databases.first_start import hash_copy_control_file
 from runtime.databases.versions import locate_in_volume
-from runtime.databases.workbench import ROOT, Workbench, WorkContainer, locate, mount_copy
+from runtime.databases.workbench import ROOT, Workbench, WorkContainer, get_helper_path, make_copy_mount
 from runtime.volumes.data import VolumeData
 from runtime.volumes.results import DatabaseFailed
 
@@ -38,32 +38,32 @@ _MAX_LOSS_WARNINGS = 20
 _MAX_LOSS_WARNING_LENGTH = 1000
 
 
-class Layout(Struct, frozen=True):
+class DataMountLayout(Struct, frozen=True):
     """The volume's mount path for the new image ("" if unchanged), and the data directory within the volume."""
 
     mount_path: str
     directory: str
 
 
-def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> Layout:
+def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> DataMountLayout:
     """Choose a volume mount that contains the container path `data_directory`. Raises DatabaseFailed."""
     place = locate_in_volume(spec, data_directory or "/")
     if place is not None and place[0] == volume:
-        return Layout("", place[1])
+        return DataMountLayout("", place[1])
     # The official image of version 18 expects the volume one level higher.
     if (mount := find_data_mount(spec, volume)) is not None:
         parent = posixpath.dirname(posixpath.normpath(mount.mount_path))
         moved = replace(spec, volumes=[replace(mount, mount_path=parent) if m is mount else m for m in spec.volumes])
         is_free = parent != "/" and all(posixpath.normpath(each.mount_path) != parent for each in spec.volumes)
         if is_free and (place := locate_in_volume(moved, data_directory or "/")) is not None and place[0] == volume:
-            return Layout(parent, place[1])
+            return DataMountLayout(parent, place[1])
     raise DatabaseFailed(
         f"{spec.image} keeps its data in {data_directory or 'an unknown place'}, which is not in volume"
         f" {short(volume)}: set PGDATA in the app to the current data directory first"
     )
 
 
-class Conversion(Struct, frozen=True, kw_only=True):
+class ConversionRequest(Struct, frozen=True, kw_only=True):
     """A request to convert a database's data to another major version.
 
     Attributes:
@@ -87,7 +87,7 @@ class ConversionResult(Struct, frozen=True, kw_only=True):
     """
 
     engine_name: str
-    layout: Layout
+    layout: DataMountLayout
     major: int
     warnings: tuple[str, ...]
     control_digest: str
@@ -97,7 +97,7 @@ def read_losses_query() -> str:
     return (files(__package__) / "upgrade_losses.sql").read_text()
 
 
-def parse_losses(output: str) -> list[str]:
+def parse_loss_warnings(output: str) -> list[str]:
     """Parse the output of the `list_losses` step into warnings about objects that the upgrade will lose.
 
     The lines contain user-chosen names, so they are made printable and limited in length and number.
@@ -123,14 +123,14 @@ class Converter:
         self._workbench = workbench
         self._rehearsals = rehearsals
 
-    async def convert(self, job: Conversion) -> ConversionResult:
+    async def convert(self, job: ConversionRequest) -> ConversionResult:
         """Convert the data into a new volume copy, which the caller must then record in the cluster state.
 
         In a dry run, the copy has already been removed when this returns.
         """
         spec, data, name = job.spec, job.data, job.data.volume
         new_spec = apply_server_image(spec, name, job.to)
-        variables = {"DATA": locate(data.directory), "PRELOADED": data.preloaded, "SUPERUSER": data.superuser}
+        variables = {"DATA": get_helper_path(data.directory), "PRELOADED": data.preloaded, "SUPERUSER": data.superuser}
         async with self._data.drafting(name, name, is_clone=True, is_kept=not job.is_trial) as copy:
             async with AsyncExitStack() as stack:
                 work = await stack.enter_async_context(self._workbench.make_folder())
@@ -141,40 +141,44 @@ class Converter:
                     raise DatabaseFailed(f"{new_spec.image} has {found}: expected a later version than {data.major}")
                 layout = choose_layout(new_spec, name, spec.env.get("PGDATA") or pgdata)
                 new_spec = apply_server_image(spec, name, replace(job.to, mount_path=layout.mount_path))
-                old_owner = await stack.enter_async_context(self._serve_old(job, work, variables))
-                target = locate(layout.directory)
+                old_owner = await stack.enter_async_context(self._run_old_server(job, work, variables))
+                target = get_helper_path(layout.directory)
                 await new.run("clear", ROOT, NEW=target, OWNER=user)
                 await new.run("initialize", user)
-                warnings = parse_losses(await new.run("list_losses", user, QUERY=read_losses_query()))
+                warnings = parse_loss_warnings(await new.run("list_losses", user, QUERY=read_losses_query()))
                 await new.run("furnish", ROOT, NEW=target, OWNER=user if spec.user is None else old_owner)
                 variables |= {"NEW": target, "PART": "" if job.has_rows else "schemas"}
                 try:
-                    owner = await self._load_as_service(job, new_spec, copy.name, new, variables)
+                    owner = await self._load_dump_in_service(job, new_spec, copy.name, new, variables)
                 except StartFailed as failure:
                     warnings.append(await self._handle_start_failure(job, failure))
                     owner = await _chown_to_server_user(new, target)
                     await new.run("load_alone", owner, **variables)
                 await new.run("assemble", ROOT, NEW=target, OWNER=owner)
-            digest = await trio.to_thread.run_sync(read_copy_digest, name, Path(copy.path), layout.directory)
+            digest = await trio.to_thread.run_sync(hash_copy_control_file, name, Path(copy.path), layout.directory)
         return ConversionResult(
             engine_name=copy.name, layout=layout, major=int(match[1]), warnings=tuple(warnings), control_digest=digest
         )
 
     @asynccontextmanager
-    async def _serve_old(self, job: Conversion, work: Path, variables: dict[str, str]) -> AsyncIterator[str]:
+    async def _run_old_server(
+        self, job: ConversionRequest, work: Path, variables: dict[str, str]
+    ) -> AsyncIterator[str]:
         """Serve a snapshot with the old image, and yield the owner of its data."""
         name = job.data.volume
         async with (
             self._data.drafting(name, name, is_clone=True, is_kept=False) as copy,
             self._rehearsals.prepare(job.spec, name, copy.name) as service,
-            self._workbench.open_with(job.spec, [mount_copy(copy.name)], work, variables, service.container) as bench,
+            self._workbench.open_with_mounts(
+                job.spec, [make_copy_mount(copy.name)], work, variables, service.container
+            ) as bench,
         ):
             owner = (await bench.run("print_owner", ROOT)).strip()
             await bench.run("serve", owner, IS_STOPPED="" if job.is_trial else "yes")
             yield owner
 
-    async def _load_as_service(
-        self, job: Conversion, spec: AppSpec, engine_name: str, new: WorkContainer, variables: dict[str, str]
+    async def _load_dump_in_service(
+        self, job: ConversionRequest, spec: AppSpec, engine_name: str, new: WorkContainer, variables: dict[str, str]
     ) -> str:
         """Load the dump inside the service's own container, and return the user that owns the loaded data.
 
@@ -188,7 +192,7 @@ class Converter:
             await bench.run("load_as_service", owner)
         return owner
 
-    async def _handle_start_failure(self, job: Conversion, failure: StartFailed) -> str:
+    async def _handle_start_failure(self, job: ConversionRequest, failure: StartFailed) -> str:
         """Handle a failed test start of the new image.
 
         Returns a warning if the current image also fails to start in isolation, since the test then proves nothing.
@@ -202,7 +206,7 @@ class Converter:
             f" neither version starts without its network, sidecars and init containers: {failure}"
         )
 
-    async def _can_start_old_image(self, job: Conversion) -> bool:
+    async def _can_start_old_image(self, job: ConversionRequest) -> bool:
         name = job.data.volume
         async with (
             self._data.drafting(name, name, is_clone=True, is_kept=False) as copy,
@@ -211,7 +215,7 @@ class Converter:
             self._rehearsals.prepare(job.spec, name, copy.name) as service,
         ):
             try:
-                async with self._rehearsals.start(service, observer, locate(job.data.directory)):
+                async with self._rehearsals.start(service, observer, get_helper_path(job.data.directory)):
                     return True
             except StartFailed:
                 return False

@@ -24,7 +24,7 @@ from consensus.model.task import Task
 from runtime.data_mounts.delivery import DataDelivery
 from runtime.databases.workbench import ROOT, Workbench, WorkContainer, translate_errors
 from runtime.engine.base import ContainerSpec, Engine, Mount
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 from runtime.volumes.mounting.container_files import require_safe_mounts
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.mounting.scratch import scratch_volumes
@@ -68,13 +68,13 @@ class DryRuns:
         """Yield an isolated `Service` for `spec` that mounts the copy `engine_name` in place of `volume`."""
         key = f"rehearsal-{secrets.token_hex(5)}"
         # The live replica holds the devices.
-        spec = replace(self._volumes.state().apply_defaults(spec).of_slot(1), devices=[], gpus=None)
+        spec = replace(self._volumes.state().apply_defaults(spec).resolve_for_replica(1), devices=[], gpus=None)
         async with AsyncExitStack() as stack:
             with translate_errors():
                 require_safe_mounts(self._engine, self._volumes, spec, spec.name, spec.namespace)
                 others = await self._volumes.provide(each for each in spec.volumes if each.name != volume)
                 delivered = await stack.enter_async_context(self._delivery.lend(key, spec))
-                replica = Replica(
+                replica = ReplicaSettings(
                     task=Task(id=key, app=spec.name, slot=1, revision=0, generation=0, created_at_s=0.0),
                     spec=spec,
                     cluster_id="",
@@ -95,12 +95,12 @@ class DryRuns:
                     folder = await stack.enter_async_context(self._workbench.make_folder())
                     mounts += await self._copy_mount(spec, mount, folder)
             isolated = replace(container, mounts=tuple(mounts), ports=(), pid=None, ipc=None, privileged=False)
-            yield Service(spec, delivered.added_to(isolated))
+            yield Service(spec, delivered.add_to_spec(isolated))
 
     async def _copy_mount(self, spec: AppSpec, mount: Mount, folder: Path) -> list[Mount]:
         """Copy a mount's files into `folder` and return a mount of the copy, or no mount for a socket or device."""
         source = replace(mount, target=_SOURCE, read_only=True, is_scratch=mount.kind == "volume")
-        async with self._workbench.open_with(spec, [source], folder, {"SOURCE": _SOURCE}) as bench:
+        async with self._workbench.open_with_mounts(spec, [source], folder, {"SOURCE": _SOURCE}) as bench:
             await bench.run("copy_mount", ROOT)
         # The image's own programs wrote the copy, and the engine would resolve a symbolic link on the host.
         try:
@@ -123,7 +123,9 @@ class DryRuns:
             observer: a helper container that mounts the same copy, with the server's data directory at `data_path`.
         """
         await observer.run("forget_server", ROOT, DATA=data_path)
-        async with self._workbench.open_beside(observer, service.spec, service.container, **variables) as bench:
+        async with self._workbench.open_with_shared_mounts(
+            observer, service.spec, service.container, **variables
+        ) as bench:
             with trio.move_on_after(START_TIMEOUT_S) as waiting:
                 while not await observer.run("print_ready", ROOT, DATA=data_path):
                     if not await bench.is_running():

@@ -17,10 +17,15 @@ from msgspec.structs import replace
 
 from consensus.commands import OpenWalStream, UnconfirmWalStream
 from consensus.log.features import OBSERVED_DATABASES
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from runtime.databases.postmaster import ObservedServer
 from runtime.databases.services import ServerStatus
-from runtime.databases.sync_replication import STALL_S, RecordDeps, may_commit_without_record, must_wait_for_standby
+from runtime.databases.sync_replication import (
+    STALL_S,
+    StreamRecordDeps,
+    may_commit_without_record,
+    must_wait_for_standby,
+)
 from runtime.databases.waiters import WaitingCommits
 
 log = structlog.get_logger()
@@ -28,7 +33,7 @@ log = structlog.get_logger()
 LOGIN_TIMEOUT_S = 20.0
 """How long a SQL login may take while no commit is blocked, e.g. after a daemon restart on a busy machine."""
 
-Cause = Literal["connecting", "failed", "unfit"]
+FallbackCause = Literal["connecting", "failed", "unfit"]
 """Why `SyncReplication` is not running: a login is in progress, the last attempt failed, or the server is unsuitable
 for synchronous replication.
 """
@@ -41,7 +46,7 @@ class ServerProcess(Protocol):
     async def release(self) -> None: ...
 
 
-class Fallback:
+class SyncReplicationFallback:
     """Turns off synchronous replication, when necessary, while no `SyncReplication` is running.
 
     An instance lives from the end of one `SyncReplication` to the start of the next, and must not act concurrently with
@@ -52,7 +57,7 @@ class Fallback:
     """
 
     def __init__(
-        self, app: str, process: ServerProcess, deps: RecordDeps, has_engine: Callable[[], Awaitable[bool]]
+        self, app: str, process: ServerProcess, deps: StreamRecordDeps, has_engine: Callable[[], Awaitable[bool]]
     ) -> None:
         self.status: ServerStatus | None = None
         self.waiters = WaitingCommits()
@@ -64,7 +69,7 @@ class Fallback:
         self._is_ended = False
         self._is_released = False
 
-    async def step(self, cause: Cause, problem: str) -> None:
+    async def step(self, cause: FallbackCause, problem: str) -> None:
         """Poll the server and turn off synchronous replication if necessary. Call this about once a second."""
         seen = await self._process.inspect()
         self.waiters.note(frozenset() if seen is None else seen.waiters)
@@ -74,15 +79,15 @@ class Fallback:
             self.status, self._serving_s = None, math.inf
             return
         self._serving_s = min(self._serving_s, trio.current_time())
-        if self.status is None and not await self._is_due(cause):
+        if self.status is None and not await self._must_intervene(cause):
             return
         waits = cause != "unfit" and must_wait_for_standby(self._deps.get_state(), self._app)
-        failure = await (self._unconfirm() if waits else self._release(seen))
+        failure = await (self._unconfirm_stream() if waits else self._release(seen))
         self.status = ServerStatus(commits="alone", problem=f"{problem}; {failure}" if failure else problem)
         if seen.names_receiver and (waits or failure):
             self.status = replace(self.status, commits="waiting" if self.waiters.longest_s > STALL_S else "unknown")
 
-    async def _is_due(self, cause: Cause) -> bool:
+    async def _must_intervene(self, cause: FallbackCause) -> bool:
         if cause == "unfit" or self.waiters.longest_s >= STALL_S:
             return True
         if cause == "connecting" and trio.current_time() - self._serving_s < LOGIN_TIMEOUT_S:
@@ -90,7 +95,7 @@ class Fallback:
         # A node that has lost its container engine is failed over, which needs the standby to stay confirmed.
         return await self._has_engine()
 
-    async def _unconfirm(self) -> str:
+    async def _unconfirm_stream(self) -> str:
         """Mark the WAL stream as unconfirmed but keep it open, so that commits proceed while its receiver runs.
 
         Returns an error message, or "" on success.
@@ -101,11 +106,11 @@ class Fallback:
             return ""
         if state.feature_level < OBSERVED_DATABASES:
             return await self._end_stream()
-        attempt = await try_command(self._deps.proposer, UnconfirmWalStream(self._app, self._deps.node_id))
+        attempt = await try_propose(self._deps.proposer, UnconfirmWalStream(self._app, self._deps.node_id))
         return attempt.problem and f"the cluster cannot record that: {attempt.problem}"
 
     async def _end_stream(self) -> str:
-        attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id))
+        attempt = await try_propose(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id))
         if attempt.is_accepted or may_commit_without_record(self._deps, self._app, attempt):
             self._is_ended = attempt.is_answered
             return ""

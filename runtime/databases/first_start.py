@@ -48,13 +48,13 @@ def evaluate_first_start(
     return "failed" if has_opened is False else "unhealthy"
 
 
-def read_copy_digest(volume: str, root: Path, directory: str) -> str:
+def hash_copy_control_file(volume: str, root: Path, directory: str) -> str:
     """Return the digest of the control file in a copy of a volume. Blocks. Raises VolumeError."""
     with disk_errors(volume), browsing.open_file(root, posixpath.join(directory, _CONTROL_FILE)) as file:
         return hashlib.sha256(file.read(_CONTROL_BYTES)).hexdigest()[:16]
 
 
-async def read_digest(data: VolumeData, volume: str, directory: str) -> str:
-    """Return the digest of the control file in the volume's live data. See `read_copy_digest`."""
+async def hash_live_control_file(data: VolumeData, volume: str, directory: str) -> str:
+    """Return the digest of the control file in the volume's live data. See `hash_copy_control_file`."""
     live = await data.locate(volume)
-    return await trio.to_thread.run_sync(read_copy_digest, volume, Path(live.path), directory)
+    return await trio.to_thread.run_sync(hash_copy_control_file, volume, Path(live.path), directory)

@@ -18,11 +18,11 @@ from runtime.databases.positions import Timeline
 
 PLACEHOLDER_MAX_AGE_S = 86400.0
 """How long a new database is assumed to be an empty placeholder for data that is yet to be restored."""
-SLACK_S = 60.0
+TIME_TOLERANCE_S = 60.0
 """The tolerance when comparing the end times of two archives of the same data, or the clocks of two clusters."""
 
 
-class Span(Struct, frozen=True, kw_only=True):
+class RestorableSpan(Struct, frozen=True, kw_only=True):
     """The time range, in Unix seconds, covered by one chain (a base backup and its WAL) of a backup schedule.
 
     Attributes:
@@ -59,7 +59,7 @@ class HistoryChoice(Struct, frozen=True):
 class _HistorySummary:
     """A summary of one history, merged from its spans in all backup schedules."""
 
-    def __init__(self, spans: Sequence[Span]) -> None:
+    def __init__(self, spans: Sequence[RestorableSpan]) -> None:
         first, last = min(spans, key=lambda each: each.first_s), max(spans, key=lambda each: each.last_s)
         facts = last.facts or next((each.facts for each in spans if each.facts), None)
         self.id, self.system = first.history.id, first.history.system
@@ -89,19 +89,21 @@ def _map_lineages(pasts: Sequence[_HistorySummary]) -> dict[str, str]:
     return roots
 
 
-def choose_history(spans: Iterable[Span], *, has_data: bool, now_s: float) -> HistoryChoice | None:
+def choose_history(spans: Iterable[RestorableSpan], *, has_data: bool, now_s: float) -> HistoryChoice | None:
     """Return the history with the newest real (not placeholder) data, or None if there are no spans.
 
     `has_data` says whether the volume's current data is still accessible, and so needs no recovery.
     """
-    by_id: dict[str, list[Span]] = {}
+    by_id: dict[str, list[RestorableSpan]] = {}
     for span in spans:
         by_id.setdefault(span.history.id, []).append(span)
     pasts = [_HistorySummary(each) for each in by_id.values()]
-    return _choose(pasts, _map_lineages(pasts), has_data, now_s) if pasts else None
+    return _choose_among_summaries(pasts, _map_lineages(pasts), has_data, now_s) if pasts else None
 
 
-def _choose(pasts: Sequence[_HistorySummary], lineages: dict[str, str], has_data: bool, now_s: float) -> HistoryChoice:
+def _choose_among_summaries(
+    pasts: Sequence[_HistorySummary], lineages: dict[str, str], has_data: bool, now_s: float
+) -> HistoryChoice:
     top = max(pasts, key=lambda each: (each.is_present, each.last_s, each.id))
     created_s = _read_creation_s(lineages[top.system])
     related = [each for each in pasts if lineages[each.system] == lineages[top.system] and each is not top]
@@ -110,26 +112,30 @@ def _choose(pasts: Sequence[_HistorySummary], lineages: dict[str, str], has_data
     if rival := max((each for each in others if each.first_s < created_s), key=lambda each: each.last_s, default=None):
         is_new = now_s - created_s < PLACEHOLDER_MAX_AGE_S
         if is_new and is_live:
-            choice = _choose(others, lineages, has_data, now_s)
+            choice = _choose_among_summaries(others, lineages, has_data, now_s)
             return HistoryChoice(choice.history, choice.doubt, passed_over=top.id)
         if is_new or (top.size_bytes is not None and top.size_bytes <= (rival.size_bytes or 0)):
             return HistoryChoice(
                 top.id, f"history {top.id} began as an empty database, maybe only to replace {rival.id}"
             )
-    if is_live and now_s - top.first_s < PLACEHOLDER_MAX_AGE_S and (previous := _find_rewound(top, related)):
+    if (
+        is_live
+        and now_s - top.first_s < PLACEHOLDER_MAX_AGE_S
+        and (previous := _find_rolled_back_history(top, related))
+    ):
         return HistoryChoice(
             top.id, f"history {top.id} began with a backup or a snapshot, and may lack commits of {previous.id}"
         )
     for other in () if top.is_present else related:
         overlap_s = min(top.last_s, other.last_s) - max(top.first_s, other.first_s)
-        if overlap_s > SLACK_S and top.last_s - other.last_s < PLACEHOLDER_MAX_AGE_S:
+        if overlap_s > TIME_TOLERANCE_S and top.last_s - other.last_s < PLACEHOLDER_MAX_AGE_S:
             return HistoryChoice(
                 top.id, f"two servers have written the histories {top.id} and {other.id} at the same time"
             )
     return HistoryChoice(top.id)
 
 
-def _find_rewound(top: _HistorySummary, related: Sequence[_HistorySummary]) -> _HistorySummary | None:
+def _find_rolled_back_history(top: _HistorySummary, related: Sequence[_HistorySummary]) -> _HistorySummary | None:
     """Return the history before `top` if `top` started from a backup or snapshot of it, without replaying WAL.
 
     A restore from the archive starts a new timeline, and undoing a restore returns to the timeline of an earlier

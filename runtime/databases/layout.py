@@ -24,7 +24,7 @@ _MAX_DEPTH = 3
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-def explain_layout(seen: Path, volume: Path, directory: str) -> str:
+def explain_data_outside_volume(seen: Path, volume: Path, directory: str) -> str:
     """Describe any part of the server's data directory `seen` that lies outside the volume's `directory`.
 
     Returns "" if the volume contains everything. Blocks. Raises OSError.
@@ -35,12 +35,12 @@ def explain_layout(seen: Path, volume: Path, directory: str) -> str:
             browsing.open_directory(seen, []) as own,
             browsing.open_directory(volume, browsing.split_path(directory)) as stored,
         ):
-            return _compare(own, stored, []) if os.path.sameopenfile(own, stored) else elsewhere
+            return _compare_directories(own, stored, []) if os.path.sameopenfile(own, stored) else elsewhere
     except (PathMissing, PathRefused):
         return elsewhere
 
 
-def _compare(own: int, stored: int, names: list[str]) -> str:
+def _compare_directories(own: int, stored: int, names: list[str]) -> str:
     # A database has a file for each table. The directory listing reveals links without a system call per file.
     has_tables = len(names) == 2 and names[0] == "base"
     with os.scandir(own) as entries:
@@ -71,4 +71,4 @@ def _compare_entry(own: int, stored: int, names: list[str]) -> str:
         for parent in (own, stored):
             folders.append(os.open(name, _DIRECTORY, dir_fd=parent))
             stack.callback(os.close, folders[-1])
-        return _compare(folders[0], folders[1], names)
+        return _compare_directories(folders[0], folders[1], names)

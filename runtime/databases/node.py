@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from consensus.model.backup import BackupSchedule
 from consensus.model.task import Task, TaskState
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.databases import find_stream, list_volume_databases
+from consensus.queries.volumes.databases import find_wal_stream, list_volume_databases
 from consensus.replica.state_machine import WrittenRows
 from consensus.store import lookups
 from consensus.store.state import State
@@ -58,7 +58,7 @@ log = structlog.get_logger()
 _CLEANUP_RETRY_S = 5.0
 
 
-class _BaseBackupWitness:
+class _BaseBackupObserver:
     """A `SnapshotObserver` that registers a volume backup as a base backup with a server's WAL archiver."""
 
     def __init__(self, archiver: Archiver, before: WalClockReading) -> None:
@@ -68,12 +68,12 @@ class _BaseBackupWitness:
         self._size_bytes: int | None = None
 
     async def record_snapshot(self) -> None:
-        self._after = await self._archiver.read_moment()
+        self._after = await self._archiver.read_wal_clock()
         self._size_bytes = await self._archiver.measure_size()
 
     def on_stored(self, number: int) -> None:
         if self._after is not None:
-            self._archiver.add_base(self._before, self._after, number, self._size_bytes)
+            self._archiver.register_base_backup(self._before, self._after, number, self._size_bytes)
 
 
 class NodeDatabases:
@@ -104,14 +104,14 @@ class NodeDatabases:
         self._upgrader = Upgrader(node_id, fsm, deps.proposer, deps.engine, data, store.pool, converter)
         self.receivers = WalReceivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
         self._restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self.workbench, self._find_archivers)
-        deps.nodes.serve(STATUS, self._report)
+        deps.nodes.serve(STATUS, self._get_server_statuses)
         deps.nodes.serve(RANGES, self._restorer.list_ranges)
         deps.nodes.serve(RESTORE, self._restore)
         deps.nodes.serve(RECEIVE, self.receivers.receive)
         deps.nodes.serve(TRIM, self.receivers.trim)
         deps.nodes.serve(WHOLE, self.receivers.list_complete)
 
-    async def _report(self, apps: list[str]) -> dict[str, ServerStatus]:
+    async def _get_server_statuses(self, apps: list[str]) -> dict[str, ServerStatus]:
         return {app: self._watches[app][1].status for app in apps if app in self._watches}
 
     async def _restore(self, request: RestoreRequest) -> Restored:
@@ -124,15 +124,15 @@ class NodeDatabases:
     def _find_archivers(self, app: str) -> dict[str, Archiver]:
         return self._watches[app][1].archiving.archivers if app in self._watches else {}
 
-    async def find_witness(self, volume: str, schedule: str) -> _BaseBackupWitness | None:
+    async def find_witness(self, volume: str, schedule: str) -> _BaseBackupObserver | None:
         """Return a snapshot hook that registers the schedule's next backup as a PostgreSQL base backup.
 
         Returns None if no running server archives WAL to that schedule.
         """
         for database in list_volume_databases(self._fsm.state, volume):
             archiver = self._find_archivers(database.app).get(schedule)
-            if archiver is not None and (before := await archiver.read_moment()) is not None:
-                return _BaseBackupWitness(archiver, before)
+            if archiver is not None and (before := await archiver.read_wal_clock()) is not None:
+                return _BaseBackupObserver(archiver, before)
         return None
 
     async def verify_archive(self, schedule: BackupSchedule, check_backup: CheckBackup) -> None:
@@ -155,10 +155,10 @@ class NodeDatabases:
         changed = trio.Event()
 
         def note_entry(rows: WrittenRows | None) -> None:
-            if rows is None or any(self._is_concerned(table, key) for table, key in rows):
+            if rows is None or any(self._is_relevant_row(table, key) for table, key in rows):
                 changed.set()
 
-        self._fsm.on_write(note_entry)
+        self._fsm.add_write_listener(note_entry)
         try:
             async with trio.open_nursery() as nursery:
                 workers = Workers(nursery)
@@ -167,10 +167,10 @@ class NodeDatabases:
                     workers.update(self._plan(self._fsm.state))
                     await changed.wait()
         finally:
-            self._fsm.off_write(note_entry)
+            self._fsm.remove_write_listener(note_entry)
             self._watches = {}
 
-    def _is_concerned(self, table: str, key: Any) -> bool:
+    def _is_relevant_row(self, table: str, key: Any) -> bool:
         """Return whether a written row can change this node's work."""
         state = self._fsm.state
         if table != "tasks":
@@ -200,7 +200,7 @@ class NodeDatabases:
             ):
                 work = partial(self._run_when_caught_up, partial(self._upgrader.run, database.app, data, upgrade))
                 wanted[upgrade.id, upgrade.stage, copy.engine_name] = f"upgrade of database {database.app}", work
-            if (stream := find_stream(state, database)) is not None and stream.node_id == self._node_id:
+            if (stream := find_wal_stream(state, database)) is not None and stream.node_id == self._node_id:
                 streams.append(stream.id)
         wanted[frozenset(streams)] = "received WAL", partial(self._run_when_caught_up, self._clean)
         return wanted

@@ -15,9 +15,9 @@ from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged
-from runtime.databases.archive_inventory import Source, format_second
-from runtime.databases.catalog import Catalog, Chain, Chunk
-from runtime.databases.histories import SLACK_S
+from runtime.databases.archive_inventory import ScheduleArchive, format_utc_second
+from runtime.databases.catalog import Catalog, Chunk, RestoreChain
+from runtime.databases.histories import TIME_TOLERANCE_S
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.restore import AttemptFailed, fetch_wal, recover
 from runtime.databases.workbench import Workbench
@@ -26,37 +26,37 @@ from runtime.volumes.results import DatabaseFailed
 
 
 @dataclass(frozen=True)
-class Replay:
+class WalReplayPlan:
     """A plan to replay the WAL that was archived after the recovery point `point`.
 
     Replay starts from the recovery point `chain.backup`, because not every recovery point is a base backup.
     """
 
     point: RecoveryPoint
-    source: Source
-    chain: Chain
+    source: ScheduleArchive
+    chain: RestoreChain
 
 
 async def plan_replay(
     repository: Repository, point: RecoveryPoint, entry: VolumeEntry
-) -> tuple[Replay | None, list[str]]:
+) -> tuple[WalReplayPlan | None, list[str]]:
     """Plan the WAL replay for one volume of a recovery point, and return the plan with any warnings.
 
     The plan is None if the archive has nothing newer than the recovery point.
     """
     archive = RepositoryArchive(repository, point.name, entry.name, [point.incarnation])
-    source = Source(POLICY_ARCHIVE, archive, await archive.read_catalog())
+    source = ScheduleArchive(POLICY_ARCHIVE, archive, await archive.read_catalog())
     chain, newest_s = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
     until_s = max(point.at_s, 0.0 if chain is None else chain.until_ms / 1000)
     gap = (
-        f"volume {entry.name}: the archive has commits up to {format_second(newest_s)}, but only those up to"
-        f" {format_second(until_s)} follow this recovery point without a gap"
+        f"volume {entry.name}: the archive has commits up to {format_utc_second(newest_s)}, but only those up to"
+        f" {format_utc_second(until_s)} follow this recovery point without a gap"
     )
-    replay = Replay(point, source, chain) if chain is not None and until_s > point.at_s else None
-    return replay, [gap] if newest_s > until_s + SLACK_S else []
+    replay = WalReplayPlan(point, source, chain) if chain is not None and until_s > point.at_s else None
+    return replay, [gap] if newest_s > until_s + TIME_TOLERANCE_S else []
 
 
-async def run_replay(workbench: Workbench, replay: Replay, spec: AppSpec, engine_name: str) -> None:
+async def run_replay(workbench: Workbench, replay: WalReplayPlan, spec: AppSpec, engine_name: str) -> None:
     """Replay the WAL on the volume copy `engine_name`, which must contain the files of the base backup."""
     source, chain = replay.source, replay.chain
     try:
@@ -71,7 +71,7 @@ async def run_replay(workbench: Workbench, replay: Replay, spec: AppSpec, engine
         raise (StoreError if is_unreachable else DatabaseFailed)(problem) from error
 
 
-def _find_chain(catalog: Catalog, line: str) -> tuple[Chain | None, float]:
+def _find_chain(catalog: Catalog, line: str) -> tuple[RestoreChain | None, float]:
     """Return the newest WAL chain of the data lineage `line`, and the time of the newest archived commit."""
     chains = (next(catalog.iterate_chains_to(each, None), None) for each in catalog.histories if each.line == line)
     entries = (entry for history in catalog.histories for entry in catalog.list_entries(history))

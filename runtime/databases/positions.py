@@ -38,12 +38,12 @@ def floor_to_segment(position: int, segment_bytes: int) -> int:
     return position - position % segment_bytes
 
 
-def name_segment(timeline: int, position: int, segment_bytes: int) -> str:
+def format_segment_name(timeline: int, position: int, segment_bytes: int) -> str:
     """Return the name of the WAL segment file that contains `position`."""
     return f"{timeline:08X}{position // _HALF:08X}{position % _HALF // segment_bytes:08X}"
 
 
-def locate_segment(name: str, segment_bytes: int) -> int:
+def parse_segment_start(name: str, segment_bytes: int) -> int:
     """Return the WAL position at which the named segment file begins."""
     return int(name[8:16], 16) * _HALF + int(name[16:24], 16) * segment_bytes
 

@@ -70,12 +70,12 @@ class Postmaster:
 
         Returns None if the server process is not found.
         """
-        process = await trio.to_thread.run_sync(self._find)
-        return None if process is None else _locate(process)
+        process = await trio.to_thread.run_sync(self._find_process)
+        return None if process is None else _get_proc_cwd_path(process)
 
-    async def name_directory(self) -> str:
+    async def read_container_data_path(self) -> str:
         """Return the data directory's path inside the container, or "" if the server process is not found."""
-        return await trio.to_thread.run_sync(self._name_directory)
+        return await trio.to_thread.run_sync(self._read_container_data_path)
 
     async def inspect(self) -> ObservedServer | None:
         """Return the server's observed state, or None if it is not found or does not accept clients."""
@@ -85,7 +85,7 @@ class Postmaster:
         """Comment out `synchronous_standby_names` and reload the server, to unblock commits. Raises OSError."""
         await trio.to_thread.run_sync(self._release)
 
-    def _find(self) -> psutil.Process | None:
+    def _find_process(self) -> psutil.Process | None:
         if self._process is not None and _is_postmaster(self._process):
             return self._process
         self._process = None
@@ -94,14 +94,16 @@ class Postmaster:
                 self._process = next(filter(_is_postmaster, _walk(self._container)), None)
         return self._process
 
-    def _name_directory(self) -> str:
-        if (process := self._find()) is not None:
+    def _read_container_data_path(self) -> str:
+        if (process := self._find_process()) is not None:
             with suppress(OSError):
-                return "/" + os.path.relpath(_locate(process).readlink(), os.readlink(f"/proc/{process.pid}/root"))
+                return "/" + os.path.relpath(
+                    _get_proc_cwd_path(process).readlink(), os.readlink(f"/proc/{process.pid}/root")
+                )
         return ""
 
     def _inspect(self) -> ObservedServer | None:
-        if (process := self._find()) is None:
+        if (process := self._find_process()) is None:
             return None
         try:
             if _read(process, "postmaster.pid").splitlines()[_STATUS_LINE:][:1] != [b"ready   "]:
@@ -109,12 +111,12 @@ class Postmaster:
             names_receiver = any(
                 _STANDBY.search(_read(process, name)) for name in (settings.HIVEMIND_CONF, settings.AUTO_CONF)
             )
-            return ObservedServer(names_receiver=names_receiver, waiters=frozenset(_list_waiters(process)))
+            return ObservedServer(names_receiver=names_receiver, waiters=frozenset(_list_waiting_commits(process)))
         except _GONE:
             return None
 
     def _release(self) -> None:
-        if (process := self._find()) is None:
+        if (process := self._find_process()) is None:
             raise ProcessLookupError("the server has stopped")
         # After ALTER SYSTEM, the second file has the setting too.
         for name in (settings.HIVEMIND_CONF, settings.AUTO_CONF):
@@ -134,14 +136,14 @@ def _walk(first: psutil.Process) -> Iterator[psutil.Process]:
     yield from first.children(recursive=True)
 
 
-def _locate(process: psutil.Process) -> Path:
+def _get_proc_cwd_path(process: psutil.Process) -> Path:
     return Path(f"/proc/{process.pid}/cwd")
 
 
 @contextmanager
 def _open(process: psutil.Process, name: str, flags: int) -> Iterator[int]:
-    with browsing.open_directory(_locate(process), []) as folder:
-        file = browsing.open_regular(folder, name, name, flags)
+    with browsing.open_directory(_get_proc_cwd_path(process), []) as folder:
+        file = browsing.open_regular_file(folder, name, name, flags)
     try:
         yield file
     finally:
@@ -165,7 +167,7 @@ def _is_postmaster(process: psutil.Process) -> bool:
         return False
 
 
-def _list_waiters(postmaster: psutil.Process) -> Iterator[str]:
+def _list_waiting_commits(postmaster: psutil.Process) -> Iterator[str]:
     for child in postmaster.children():
         with suppress(psutil.Error):
             if waiting := _WAITING.search(" ".join(child.cmdline())):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from msgspec import Struct
 
-from consensus.model.postgres_options import forbids_slots, is_off, is_zero, read_options
+from consensus.model.postgres_options import forbids_replication_slots, is_off, is_zero, parse_postgres_options
 from runtime.databases.settings import PREFIX
 
 STANDBYS = "synchronous_standby_names"
@@ -33,7 +33,7 @@ class Setting(Struct, frozen=True, kw_only=True):
     source: str
 
 
-class FileEntry(Struct, frozen=True, kw_only=True):
+class ConfigFileSetting(Struct, frozen=True, kw_only=True):
     """A row of `pg_file_settings`."""
 
     name: str
@@ -41,7 +41,7 @@ class FileEntry(Struct, frozen=True, kw_only=True):
     file: str
 
 
-class Override(Struct, frozen=True, kw_only=True):
+class SyncCommitOverride(Struct, frozen=True, kw_only=True):
     """A `synchronous_commit` override for a role, a database, or both. The id 0 and the name "" mean all."""
 
     role_id: int
@@ -69,9 +69,9 @@ class Configuration(Struct, frozen=True, kw_only=True):
     """
 
     running: dict[str, Setting]
-    entries: list[FileEntry] = []
+    entries: list[ConfigFileSetting] = []
     command_line: str = ""
-    overrides: list[Override] = []
+    overrides: list[SyncCommitOverride] = []
     tablespace: str = ""
     has_standby_signal: bool = False
     reload_error: str = ""
@@ -85,7 +85,7 @@ class Configuration(Struct, frozen=True, kw_only=True):
             return
         # A setting on the daemon's own role or database masks the server-wide value.
         is_hidden = running is not None and running.source not in ("default", "configuration file")
-        if is_hidden and (option := read_options([self.command_line]).get(name)) is not None:
+        if is_hidden and (option := parse_postgres_options([self.command_line]).get(name)) is not None:
             yield option, _COMMAND_LINE
             return
         if entries:
@@ -98,7 +98,7 @@ def waits_for_receiver(level: str) -> bool:
     return level.lower() in _WAITING_LEVELS
 
 
-def _is_unreachable(addresses: str) -> bool:
+def _is_loopback_only(addresses: str) -> bool:
     def is_local(address: str) -> bool:
         try:
             return ipaddress.ip_address(address).is_loopback
@@ -108,7 +108,7 @@ def _is_unreachable(addresses: str) -> bool:
     return all(is_local(address.strip(' "').lower()) for address in addresses.split(","))
 
 
-def _is_delay(value: str) -> bool:
+def _is_nonzero_delay(value: str) -> bool:
     return not is_zero(value.strip().rstrip("abcdefghijklmnopqrstuvwxyz"))
 
 
@@ -117,14 +117,14 @@ _RULES: Mapping[str, tuple[Callable[[str], bool], str]] = {
     "synchronous_commit": (lambda value: not waits_for_receiver(value), "must be on"),
     "fsync": (is_off, "must be on"),
     "full_page_writes": (is_off, "must be on"),
-    "listen_addresses": (_is_unreachable, "must include the container's address"),
+    "listen_addresses": (_is_loopback_only, "must include the container's address"),
     STANDBYS: (lambda value: bool(value) and not value.startswith(PREFIX), "must be left to Hivemind"),
 }
 """For each setting: a predicate for values that rule out a synchronous standby, and the requirement as text."""
 _RECOVERY_RULES: Mapping[str, Callable[[str], bool]] = {
     **dict.fromkeys(_TARGETS, bool),
     "recovery_target_timeline": lambda value: value not in ("latest", "current"),
-    "recovery_min_apply_delay": _is_delay,
+    "recovery_min_apply_delay": _is_nonzero_delay,
 }
 """Settings that a running server ignores, but that apply during a failover, which is an archive recovery."""
 _SLOT_SETTINGS = ("wal_level", "max_replication_slots")
@@ -135,19 +135,19 @@ def explain_no_slots(found: Configuration) -> str:
     """Return why the settings forbid replication slots, which WAL archiving also needs, or "" if they do not."""
     for name in _SLOT_SETTINGS:
         for value, place in found.list_values(name):
-            if forbids_slots(name, value):
+            if forbids_replication_slots(name, value):
                 return f"{name} is '{value}' {place}, which allows no replication slots"
     return ""
 
 
-def explain_incomplete(found: Configuration) -> str:
+def explain_incomplete_snapshot(found: Configuration) -> str:
     """Return why a snapshot of the volume may be missing data, or "" if it would be complete."""
     return found.tablespace and f"it has the tablespace {found.tablespace}, and tablespaces are not supported"
 
 
 def explain_standby_blocker(found: Configuration) -> str:
     """Return why the configuration rules out a reliable synchronous standby, or "" if it does not."""
-    return explain_no_slots(found) or explain_incomplete(found) or next(_list_standby_blockers(found), "")
+    return explain_no_slots(found) or explain_incomplete_snapshot(found) or next(_list_standby_blockers(found), "")
 
 
 def _list_standby_blockers(found: Configuration) -> Iterator[str]:

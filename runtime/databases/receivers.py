@@ -30,22 +30,22 @@ from consensus import durable
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import WalStream
 from consensus.model.namespace import short
-from consensus.queries.volumes.databases import find_data_group, find_stream, list_volume_databases
+from consensus.queries.volumes.databases import find_data_group, find_wal_stream, list_volume_databases
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.databases import replay
 from runtime.databases.helper_containers import HelperContainers
-from runtime.databases.positions import locate_segment
+from runtime.databases.positions import parse_segment_start
 from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.services import ReceiveRequest, TrimRequest
 from runtime.databases.session import describe_first_error
 from runtime.databases.settings import ROLE
-from runtime.databases.sync_replication import name_standby
+from runtime.databases.sync_replication import make_standby_name
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree
 from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
-from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.mirrors.store import MirrorStore, StoredRound
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
@@ -101,10 +101,10 @@ class WalReceivers:
 
     def _find_own_stream(self, app: str) -> WalStream | None:
         state = self._get_state()
-        stream = find_stream(state, state.databases[app]) if app in state.databases else None
+        stream = find_wal_stream(state, state.databases[app]) if app in state.databases else None
         return stream if stream is not None and stream.node_id == self._node_id else None
 
-    def _list_folders(self) -> dict[str, _StreamMetadata]:
+    def _read_stream_metadata(self) -> dict[str, _StreamMetadata]:
         """Return the metadata of each stream that has WAL on this node, by stream id. Blocks."""
         found = {}
         for path in self._root.glob(f"*/{_METADATA_FILE}"):
@@ -140,7 +140,7 @@ class WalReceivers:
         async with self._lock(stream.id):
             with _translate_errors():
                 await trio.to_thread.run_sync(self._prepare_folder, stream.id, about, request.resumes)
-                await self._connect(request, state.resolve_spec(task))
+                await self._start_and_connect(request, state.resolve_spec(task))
 
     def _prepare_folder(self, stream_id: str, about: _StreamMetadata, resumes: bool) -> None:
         folder = self._root / stream_id
@@ -158,7 +158,7 @@ class WalReceivers:
         for parent in (self._root, self._root.parent):
             durable.sync_directory(parent)
 
-    async def _connect(self, request: ReceiveRequest, spec: AppSpec) -> None:
+    async def _start_and_connect(self, request: ReceiveRequest, spec: AppSpec) -> None:
         folder = self._root / request.stream
         with trio.socket.socket(socket.AF_UNIX) as listener, trio.socket.socket() as server:
             with trio.move_on_after(_CONNECT_S) as scope:
@@ -168,19 +168,19 @@ class WalReceivers:
             server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await _listen(listener, folder / _SOCKET)
             engine_id = await self._helpers.start(
-                _name_helper(request.stream), spec, _build_receiver_spec(request, folder)
+                _make_helper_key(request.stream), spec, _build_receiver_spec(request, folder)
             )
             with trio.move_on_after(_LOG_IN_S):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(_relay, listener, server)
-                    problem = await self._read_log(engine_id)
+                    problem = await self._wait_until_streaming(engine_id)
                     nursery.cancel_scope.cancel()
                 if not problem:
                     return
                 raise VolumeError(problem)
         raise VolumeError(f"`pg_receivewal` has not logged in within {_LOG_IN_S:g} s")
 
-    async def _read_log(self, engine_id: str) -> str:
+    async def _wait_until_streaming(self, engine_id: str) -> str:
         """Follow the receiver's log. Returns "" once it starts streaming, or its last log lines if it exits."""
         last: list[bytes] = []
         async with self._helpers.engine.logs(engine_id, follow=True) as batches:
@@ -194,30 +194,30 @@ class WalReceivers:
         """Handle the TRIM peer call: delete the received segments that the volume replica already contains."""
 
         def remove_covered() -> None:
-            if (about := self._list_folders().get(request.stream)) is not None:
+            if (about := self._read_stream_metadata().get(request.stream)) is not None:
                 folder = self._root / request.stream / _SEGMENTS
                 # Keep the newest file, because the receiver resumes from it.
                 for segment, file in [*replay.list_segments(folder).items()][:-1]:
-                    if locate_segment(segment, about.segment_bytes) + about.segment_bytes <= request.position:
+                    if parse_segment_start(segment, about.segment_bytes) + about.segment_bytes <= request.position:
                         (folder / file).unlink()
 
         async with self._lock(request.stream):
             with _translate_errors():
                 await trio.to_thread.run_sync(remove_covered)
 
-    async def complete(self, key: str, held: HeldRound, engine_name: str, volume: Path) -> None:
+    async def complete(self, key: str, held: StoredRound, engine_name: str, volume: Path) -> None:
         """Add the received WAL to a volume copy that is about to be promoted in a failover.
 
         `held` is the last replicated snapshot of the volume. `engine_name` is the new copy, made from that snapshot,
         and `volume` is the copy's directory.
         """
         with _translate_errors():
-            folders = await trio.to_thread.run_sync(self._list_folders)
+            folders = await trio.to_thread.run_sync(self._read_stream_metadata)
             folders = {name: about for name, about in folders.items() if (about.key, about.epoch) == (key, held.epoch)}
             for stream_id in folders:
                 async with self._lock(stream_id):
-                    await self._helpers.remove(_name_helper(stream_id))
-            await trio.to_thread.run_sync(self._require_confirmed, held.volume, folders)
+                    await self._helpers.remove(_make_helper_key(stream_id))
+            await trio.to_thread.run_sync(self._require_confirmed_wal, held.volume, folders)
             # A retried request may arrive after the copy has been promoted.
             if volume in self._replayed or self._get_state().find(lookups.LIVE_COPIES_BY_ENGINE_NAME, engine_name):
                 return
@@ -228,7 +228,7 @@ class WalReceivers:
                 await trio.to_thread.run_sync(btrfs.sync, volume)
                 self._replayed.add(volume)
 
-    def _require_confirmed(self, volume: str, folders: dict[str, _StreamMetadata]) -> None:
+    def _require_confirmed_wal(self, volume: str, folders: dict[str, _StreamMetadata]) -> None:
         """Raise VolumeNotHere if an automatic failover relies on WAL that is missing."""
         state = self._get_state()
         for database in list_volume_databases(state, volume):
@@ -246,7 +246,7 @@ class WalReceivers:
         """Handle the WHOLE peer call: list the databases whose received WAL on this node has no gaps."""
 
         def find() -> list[str]:
-            folders = self._list_folders()
+            folders = self._read_stream_metadata()
             streams = {about.app: self._find_own_stream(about.app) for about in folders.values()}
             return sorted(app for app, stream in streams.items() if stream and self._is_gapless(stream, folders))
 
@@ -260,7 +260,7 @@ class WalReceivers:
         """
         is_done = True
         with _translate_errors():
-            for stream_id, about in (await trio.to_thread.run_sync(self._list_folders)).items():
+            for stream_id, about in (await trio.to_thread.run_sync(self._read_stream_metadata)).items():
                 if (stream := self._find_own_stream(about.app)) is None or stream.id != stream_id:
                     is_done &= await self._retire(stream_id, about)
         return is_done
@@ -268,7 +268,7 @@ class WalReceivers:
     async def _retire(self, stream_id: str, about: _StreamMetadata) -> bool:
         async with self._lock(stream_id):
             if stream_id not in self._stopped_s:
-                await self._helpers.remove(_name_helper(stream_id))
+                await self._helpers.remove(_make_helper_key(stream_id))
                 self._stopped_s[stream_id] = trio.current_time()
             if self._store.pool.exists:
                 await self._store.open()
@@ -282,7 +282,7 @@ class WalReceivers:
         return True
 
 
-def _name_helper(stream_id: str) -> str:
+def _make_helper_key(stream_id: str) -> str:
     return f"wal-{stream_id}"
 
 
@@ -298,7 +298,7 @@ def _build_receiver_spec(request: ReceiveRequest, folder: Path) -> ContainerSpec
             "PGPORT": "5432",
             "PGUSER": ROLE,
             "PGPASSWORD": request.password,
-            "PGAPPNAME": name_standby(request.stream),
+            "PGAPPNAME": make_standby_name(request.stream),
             "LC_ALL": "C",
         },
         mounts=(

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from runtime.databases import settings
-from runtime.databases.positions import SEGMENT_NAME, locate_segment
+from runtime.databases.positions import SEGMENT_NAME, parse_segment_start
 from runtime.volumes import browsing
 from runtime.volumes.results import PathMissing
 
@@ -30,7 +30,7 @@ def list_segments(folder: Path) -> dict[str, str]:
 
 def is_unbroken(folder: Path, segment_bytes: int) -> bool:
     """Return whether the folder has at least one WAL segment and no gaps between its segments."""
-    starts = [locate_segment(name, segment_bytes) for name in list_segments(folder)]
+    starts = [parse_segment_start(name, segment_bytes) for name in list_segments(folder)]
     return bool(starts) and starts == list(range(starts[0], starts[-1] + 1, segment_bytes))
 
 
@@ -47,17 +47,17 @@ def add_wal(volume: Path, directory: str, folders: Iterable[Path], segment_bytes
                     own.truncate(segment_bytes)
                     for start in range(0, segment_bytes, _PAGE_BYTES):
                         page = received.read(_PAGE_BYTES)
-                        if is_newer(page, os.pread(own.fileno(), _PAGE_BYTES, start)):
+                        if is_received_page_newer(page, os.pread(own.fileno(), _PAGE_BYTES, start)):
                             os.pwrite(own.fileno(), page, start)
     with browsing.open_directory(volume, names) as data:
         with os.fdopen(_open(data, settings.AUTO_CONF), "r+b") as automatic:
             automatic.seek(0, os.SEEK_END)
-            automatic.write(settings.REPLAY.encode())
+            automatic.write(settings.REPLAY_SETTINGS.encode())
         # This file makes the server replay WAL even after a clean shutdown, and then start a new timeline.
         os.close(_open(data, "recovery.signal"))
 
 
-def is_newer(received: bytes, own: bytes) -> bool:
+def is_received_page_newer(received: bytes, own: bytes) -> bool:
     """Return whether a received page has WAL that the copy's page lacks.
 
     WAL is only appended, and the rest of a page is zeros. The copy may be ahead of the receiver, by commits that were
@@ -70,7 +70,7 @@ def is_newer(received: bytes, own: bytes) -> bool:
 def _open(folder: int, name: str) -> int:
     """Open a regular file for reading and writing. A new one belongs to the owner of its directory."""
     try:
-        return browsing.open_regular(folder, name, name, os.O_RDWR)
+        return browsing.open_regular_file(folder, name, name, os.O_RDWR)
     except PathMissing:
         descriptor = os.open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600, dir_fd=folder)
     owner = os.fstat(folder)

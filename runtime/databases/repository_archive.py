@@ -15,11 +15,11 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.store.state import State
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.names import mark_owner
+from runtime.backups.repository.names import make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.wal import WAL, list_snapshots, select_bases
+from runtime.backups.repository.wal import WAL, list_snapshots, select_base_backups
 from runtime.databases.archive import ObjectDamaged, WalArchive
-from runtime.databases.catalog import Damage, Entry, parse_entry
+from runtime.databases.catalog import DamageMarker, Entry, parse_entry
 from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -36,7 +36,7 @@ class RepositoryArchive(WalArchive):
     def __init__(
         self, repository: Repository, stack: str, volume: str, incarnations: Sequence[str] | None = None
     ) -> None:
-        self.owner, self.is_encrypted, self._passphrase = mark_owner(repository.incarnation), True, None
+        self.owner, self.is_encrypted, self._passphrase = make_wal_owner_prefix(repository.incarnation), True, None
         self._repository = repository
         self._stack = stack
         self._volume = short(volume)
@@ -48,14 +48,14 @@ class RepositoryArchive(WalArchive):
         return self._incarnations
 
     def _open_store(self, owner: str) -> BackupStore:
-        incarnation = next((each for each in self._incarnations or () if mark_owner(each) == owner), None)
+        incarnation = next((each for each in self._incarnations or () if make_wal_owner_prefix(each) == owner), None)
         return self._repository.open_folder(WAL, self._stack, self._volume, incarnation=incarnation)
 
     async def _list_objects(self) -> list[StoredBackup]:
-        owners = map(mark_owner, await self._list_incarnations())
+        owners = map(make_wal_owner_prefix, await self._list_incarnations())
         return [each for owner in owners for each in await self._open_store(owner).stored()]
 
-    async def measure_entries(self) -> dict[Entry, int]:
+    async def measure_object_sizes(self) -> dict[Entry, int]:
         """Return the stored size of each object."""
         return {entry: each.size_bytes for each in await self._list_objects() if (entry := parse_entry(each.name))}
 
@@ -68,7 +68,7 @@ class RepositoryArchive(WalArchive):
         ]
 
     async def list_backups(self) -> list[BackupName]:
-        return select_bases(await self._list_snapshots(), clock.now_s(), clock.get_steps())
+        return select_base_backups(await self._list_snapshots(), clock.now_s(), clock.get_steps())
 
     async def read(self, entry: Entry) -> bytes:
         try:
@@ -90,7 +90,7 @@ class RepositoryArchive(WalArchive):
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
 
-    async def remove(self, objects: Iterable[Entry | Damage]) -> None:
+    async def remove(self, objects: Iterable[Entry | DamageMarker]) -> None:
         if self._repository.is_append_only:
             return
         # If a recovery point's manifest is unreadable, its WAL would wrongly appear expired.

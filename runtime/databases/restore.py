@@ -21,7 +21,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import format_for_command, short
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.volumes.databases import apply_server_image, list_readable_archives, read_server_image
 from consensus.store.state import State
@@ -29,18 +29,18 @@ from runtime.databases.archive import ObjectDamaged, OpenArchive
 from runtime.databases.archive_inventory import (
     ArchiveInspector,
     ArchiveInventory,
-    Source,
+    ScheduleArchive,
     describe_origin,
-    describe_times,
-    format_second,
-    list_problems,
+    describe_time_range,
+    format_schedule_problems,
+    format_utc_second,
 )
 from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import BaseFacts, Chain, Chunk
-from runtime.databases.histories import SLACK_S, HistoryChoice, Span, choose_history
-from runtime.databases.positions import format_history, format_position, name_history, name_segment
+from runtime.databases.catalog import BaseFacts, Chunk, RestoreChain
+from runtime.databases.histories import TIME_TOLERANCE_S, HistoryChoice, RestorableSpan, choose_history
+from runtime.databases.positions import format_history, format_position, format_segment_name, name_history
 from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
-from runtime.databases.workbench import ROOT, Workbench, locate
+from runtime.databases.workbench import ROOT, Workbench, get_helper_path
 from runtime.node import disks
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.data import VolumeData
@@ -115,19 +115,19 @@ class Restorer:
             is_fresh=is_fresh,
         )
 
-    def _choose(self, app: str, spans: Sequence[Span]) -> HistoryChoice | None:
+    def _choose_history(self, app: str, spans: Sequence[RestorableSpan]) -> HistoryChoice | None:
         state = self._get_state()
         volume = state.volumes[self._find_data(app).volume]
         live = find_live_copy(state, volume.name, volume.node_id)
         has_data = live is not None and live.status == "present" and not is_lost_or_removed(state, live.node_id)
         return choose_history(spans, has_data=has_data, now_s=clock.now_s())
 
-    async def _choose_latest(self, app: str, survey: ArchiveInventory) -> HistoryChoice | None:
-        choice = self._choose(app, survey.spans)
+    async def _choose_latest_history(self, app: str, survey: ArchiveInventory) -> HistoryChoice | None:
+        choice = self._choose_history(app, survey.spans)
         if choice is None or not any(each.is_present and each.history.id == choice.history for each in survey.spans):
             return choice
         archiver = next(iter(self._find_archivers(app).values()), None)
-        if archiver is not None and await archiver.is_empty():
+        if archiver is not None and await archiver.is_database_empty():
             remedy = "for the data of a lost cluster, the schedule needs the name and the target that it had there"
             return HistoryChoice(choice.history, f"the current database has no tables ({remedy})")
         return choice
@@ -135,11 +135,11 @@ class Restorer:
     async def list_ranges(self, app: str) -> Ranges:
         """Handle the RANGES peer call: list the time ranges to which the database can be restored."""
         survey = await self._inspect_archives(app, is_fresh=False)
-        choice = await self._choose_latest(app, survey)
+        choice = await self._choose_latest_history(app, survey)
         chosen = [each for each in survey.spans if choice and not choice.doubt and each.history.id == choice.history]
         latest = max(chosen, key=lambda each: each.last_s, default=None)
         ranges = [_make_range(each, is_latest=each is latest) for each in survey.spans if not each.is_locked]
-        return Ranges(ranges, {**survey.explain_locked(survey.spans), **survey.failures})
+        return Ranges(ranges, {**survey.explain_undecryptable(survey.spans), **survey.failures})
 
     async def restore(self, request: RestoreRequest) -> Restored:
         """Handle the RESTORE peer call: restore the database into a new volume copy.
@@ -149,7 +149,7 @@ class Restorer:
         survey = await self._inspect_archives(request.app, is_fresh=True, schedule=request.schedule)
         spans, warnings = await self._select_spans(request, survey)
         newest = max(spans, key=lambda each: each.last_s)
-        candidates = _iterate_candidates(survey, spans, request.at_s)
+        candidates = _iterate_candidate_chains(survey, spans, request.at_s)
         problems, unreadable, failures = list[str](), set[tuple[str, Chunk]](), list[str]()
         reachable_ms = 0
         while candidate := await trio.to_thread.run_sync(next, candidates, None):
@@ -157,7 +157,7 @@ class Restorer:
             chunks = chain.cut(math.inf if request.at_s is None else request.at_s)
             if failures.count(source.schedule) == _MAX_FAILURES:
                 continue
-            if request.at_s is None and chain.seconds[1] < newest.last_s - SLACK_S:
+            if request.at_s is None and chain.seconds[1] < newest.last_s - TIME_TOLERANCE_S:
                 reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
                 continue
             if any((source.schedule, chunk) in unreadable for chunk in chunks):
@@ -181,28 +181,38 @@ class Restorer:
             )
         message = "; ".join(problems[:_MAX_LISTED])
         if reachable_ms:
-            command = _format_command(request, survey, f"{format_utc(reachable_ms // 1000)[:19]}Z", newest)
+            command = _format_restore_command(request, survey, f"{format_utc(reachable_ms // 1000)[:19]}Z", newest)
             message += f". The time before that can be restored with `{command}`"
         raise BackupStoreFailed(f"no base backup could be restored, and nothing was changed: {message}")
 
-    async def _select_spans(self, request: RestoreRequest, survey: ArchiveInventory) -> tuple[list[Span], list[str]]:
+    async def _select_spans(
+        self, request: RestoreRequest, survey: ArchiveInventory
+    ) -> tuple[list[RestorableSpan], list[str]]:
         """Choose a history, and return its readable spans that cover the requested time, with any warnings."""
-        at_s, spans, warnings = request.at_s, survey.spans, list_problems(survey.failures)
+        at_s, spans, warnings = request.at_s, survey.spans, format_schedule_problems(survey.failures)
         if request.history and not (spans := [each for each in spans if each.history.id == request.history]):
-            raise _explain_absence(survey, f"history: the archive has no history {request.history!r}")
-        spans = [each for each in spans if at_s is None or _covers(survey, each, at_s)]
+            raise _make_not_restorable_error(survey, f"history: the archive has no history {request.history!r}")
+        spans = [each for each in spans if at_s is None or _span_covers_time(survey, each, at_s)]
         is_open = at_s is None and not request.history
-        choice = await self._choose_latest(request.app, survey) if is_open else self._choose(request.app, spans)
+        choice = (
+            await self._choose_latest_history(request.app, survey)
+            if is_open
+            else self._choose_history(request.app, spans)
+        )
         if choice is None:
-            wanted = "the latest time" if at_s is None else format_second(at_s)
-            raise _explain_absence(survey, f"to: the archive cannot restore {wanted}")
+            wanted = "the latest time" if at_s is None else format_utc_second(at_s)
+            raise _make_not_restorable_error(survey, f"to: the archive cannot restore {wanted}")
         if choice.doubt and is_open:
-            raise _explain_ambiguity(request, survey, choice.doubt)
+            raise _make_ambiguity_error(request, survey, choice.doubt)
         chosen = [each for each in spans if each.history.id == choice.history]
         readable = [each for each in chosen if not each.is_locked]
-        lacks_end = max((each.last_s for each in readable), default=0) < max(each.last_s for each in chosen) - SLACK_S
+        lacks_end = (
+            max((each.last_s for each in readable), default=0) < max(each.last_s for each in chosen) - TIME_TOLERANCE_S
+        )
         if not readable or (at_s is None and lacks_end):
-            raise BackupMissing(f"passphrase: {'; '.join(list_problems(survey.explain_locked(chosen)))}")
+            raise BackupMissing(
+                f"passphrase: {'; '.join(format_schedule_problems(survey.explain_undecryptable(chosen)))}"
+            )
         if choice.doubt:
             warnings.append(f"{choice.doubt}; the option history selects another one")
         if choice.passed_over:
@@ -213,7 +223,7 @@ class Restorer:
         return readable, warnings
 
     async def _restore_chain(
-        self, request: RestoreRequest, source: Source, chain: Chain, chunks: Sequence[Chunk]
+        self, request: RestoreRequest, source: ScheduleArchive, chain: RestoreChain, chunks: Sequence[Chunk]
     ) -> Restored:
         """Restore one base backup into a new volume copy and replay `chunks`. Raises AttemptFailed or VolumeError."""
         try:
@@ -261,7 +271,7 @@ class Restorer:
         )
 
 
-def _make_range(span: Span, *, is_latest: bool) -> TimeRange:
+def _make_range(span: RestorableSpan, *, is_latest: bool) -> TimeRange:
     facts = span.facts
     return TimeRange(
         schedule=span.schedule,
@@ -277,7 +287,7 @@ def _make_range(span: Span, *, is_latest: bool) -> TimeRange:
     )
 
 
-def _covers(survey: ArchiveInventory, span: Span, at_s: float) -> bool:
+def _span_covers_time(survey: ArchiveInventory, span: RestorableSpan, at_s: float) -> bool:
     """Return whether the span can restore the time `at_s`.
 
     A span starts on a whole second, and its base backup may be up to a second older.
@@ -287,26 +297,26 @@ def _covers(survey: ArchiveInventory, span: Span, at_s: float) -> bool:
     return span.first_s <= at_s <= span.last_s
 
 
-def _iterate_candidates(
-    survey: ArchiveInventory, spans: Sequence[Span], at_s: float | None
-) -> Iterator[tuple[Source, Chain]]:
+def _iterate_candidate_chains(
+    survey: ArchiveInventory, spans: Sequence[RestorableSpan], at_s: float | None
+) -> Iterator[tuple[ScheduleArchive, RestoreChain]]:
     """Yield the chains that can restore `at_s`, newest base backup first.
 
     If `at_s` is None (restore the latest time), the chains that end latest come first.
     """
 
-    def iterate(span: Span) -> Iterator[tuple[Source, Chain]]:
+    def iterate(span: RestorableSpan) -> Iterator[tuple[ScheduleArchive, RestoreChain]]:
         source = survey.sources[span.schedule]
         return ((source, chain) for chain in source.catalog.iterate_chains_to(span.history, at_s))
 
-    def rank(candidate: tuple[Source, Chain]) -> tuple[int, int]:
+    def rank(candidate: tuple[ScheduleArchive, RestoreChain]) -> tuple[int, int]:
         return (candidate[1].until_ms if at_s is None else 0), candidate[1].base.at_ms
 
     distinct = {(each.schedule, each.history): each for each in spans}
     return heapq.merge(*map(iterate, distinct.values()), key=rank, reverse=True)
 
 
-def _find_last_restorable_ms(source: Source, chain: Chain, unreadable: set[tuple[str, Chunk]]) -> int:
+def _find_last_restorable_ms(source: ScheduleArchive, chain: RestoreChain, unreadable: set[tuple[str, Chunk]]) -> int:
     """Return the latest time that a chain can restore without reading any `unreadable` WAL.
 
     Returns 0 if the readable part does not cover even one whole second.
@@ -319,33 +329,39 @@ def _find_last_restorable_ms(source: Source, chain: Chain, unreadable: set[tuple
     return reach_ms if reach_ms // 1000 >= chain.seconds[0] else 0
 
 
-def _format_command(request: RestoreRequest, survey: ArchiveInventory, to: str, span: Span) -> str:
+def _format_restore_command(request: RestoreRequest, survey: ArchiveInventory, to: str, span: RestorableSpan) -> str:
     command = f"hivemind database restore {format_for_command(request.app, survey.namespace)} --to {to}"
     return f"{command} --history {span.history.id}{' --replace' * request.replaces}"
 
 
-def _list_unread(survey: ArchiveInventory) -> list[str]:
-    return list_problems({**survey.explain_locked(survey.spans), **survey.failures})
+def _list_unreadable_archives(survey: ArchiveInventory) -> list[str]:
+    return format_schedule_problems({**survey.explain_undecryptable(survey.spans), **survey.failures})
 
 
-def _explain_absence(survey: ArchiveInventory, problem: str) -> BackupMissing | BackupStoreFailed:
+def _make_not_restorable_error(survey: ArchiveInventory, problem: str) -> BackupMissing | BackupStoreFailed:
     """Build the error for a failed lookup, listing the available time ranges and the unreadable archives."""
     if survey.failures and not survey.sources:
-        return BackupStoreFailed("; ".join(list_problems(survey.failures)))
+        return BackupStoreFailed("; ".join(format_schedule_problems(survey.failures)))
     readable = [each for each in survey.spans if not each.is_locked][-_MAX_LISTED:]
-    known = ", ".join(f"{describe_times(each)} of history {each.history.id}" for each in readable)
-    parts = problem, *_list_unread(survey), f"it has {known}" if known else "it has no base backup that can be read"
+    known = ", ".join(f"{describe_time_range(each)} of history {each.history.id}" for each in readable)
+    parts = (
+        problem,
+        *_list_unreadable_archives(survey),
+        f"it has {known}" if known else "it has no base backup that can be read",
+    )
     return (BackupStoreFailed if survey.failures else BackupMissing)("; ".join(parts))
 
 
-def _explain_ambiguity(request: RestoreRequest, survey: ArchiveInventory, doubt: str) -> BackupMissing:
+def _make_ambiguity_error(request: RestoreRequest, survey: ArchiveInventory, doubt: str) -> BackupMissing:
     ends = {each.history.id: each for each in sorted(survey.spans, key=lambda each: each.last_s) if not each.is_locked}
     ways = [
-        f"`{_format_command(request, survey, 'latest', span)}` restores {describe_origin(span)} up to"
-        f" {format_second(span.last_s)}"
+        f"`{_format_restore_command(request, survey, 'latest', span)}` restores {describe_origin(span)} up to"
+        f" {format_utc_second(span.last_s)}"
         for span in sorted(ends.values(), key=lambda each: each.last_s)[-_MAX_LISTED:]
     ]
-    return BackupMissing("; ".join((f"history: expected one, because {doubt}", *_list_unread(survey), *ways)))
+    return BackupMissing(
+        "; ".join((f"history: expected one, because {doubt}", *_list_unreadable_archives(survey), *ways))
+    )
 
 
 async def recover(
@@ -353,15 +369,15 @@ async def recover(
     spec: AppSpec,
     engine_name: str,
     work: Path,
-    chain: Chain,
+    chain: RestoreChain,
     facts: BaseFacts,
     timeline: int,
     at_s: float | None = None,
 ) -> None:
     """Replay the WAL in `work` on a copy of the base backup. Raises AttemptFailed and VolumeError."""
-    variables = {"DATA": locate(facts.directory), "PRELOADED": facts.preloaded}
+    variables = {"DATA": get_helper_path(facts.directory), "PRELOADED": facts.preloaded}
     async with workbench.open(spec, engine_name, work, **variables) as bench:
-        target = _format_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
+        target = _format_recovery_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
         try:
             owner = (await bench.run("print_owner", ROOT)).strip()
             start = format_position(chain.base.end)
@@ -370,7 +386,7 @@ async def recover(
             raise AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
 
 
-async def fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:
+async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:
     """Download WAL chunks into `folder` as files for recovery, and return the last timeline.
 
     Raises AttemptFailed and VolumeError.
@@ -381,8 +397,8 @@ async def fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int,
     def prepare() -> None:
         if (free_bytes := disks.measure(folder.parent).free) < needed_bytes + _SPARE_BYTES:
             raise VolumeStorageFull(
-                f"the WAL since the base backup needs {size_text(needed_bytes)} in the node's data directory, which"
-                f" has {size_text(free_bytes)} free"
+                f"the WAL since the base backup needs {format_size(needed_bytes)} in the node's data directory, which"
+                f" has {format_size(free_bytes)} free"
             )
         folder.mkdir()
         folder.chmod(0o755)
@@ -417,7 +433,7 @@ def _write_chunk(folder: Path, chunk: Chunk, data: bytes, segment_bytes: int) ->
     while position < chunk.end:
         offset = position % segment_bytes
         piece = data[position - chunk.start :][: segment_bytes - offset]
-        _write_at(folder / name_segment(chunk.timeline, position, segment_bytes), offset, piece, segment_bytes)
+        _write_at(folder / format_segment_name(chunk.timeline, position, segment_bytes), offset, piece, segment_bytes)
         position += len(piece)
 
 
@@ -430,5 +446,5 @@ def _write_at(path: Path, offset: int, data: bytes, size: int | None) -> None:
         file.write(data)
 
 
-def _format_target(at_s: float) -> str:
+def _format_recovery_target(at_s: float) -> str:
     return datetime.fromtimestamp(at_s, UTC).strftime("%Y-%m-%d %H:%M:%S.%f+00")

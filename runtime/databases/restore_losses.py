@@ -45,20 +45,20 @@ def describe_losses(found: AffectedObjects, *, replaces: bool) -> list[str]:
     warnings = []
     if replaces and found.slots:
         warnings.append(
-            f"replication slots are dropped: {_join(found.slots)}. Their consumers have rows that the restore removes:"
+            f"replication slots are dropped: {_format_name_list(found.slots)}. Their consumers have rows that the restore removes:"
             " create the slots again, and have the consumers copy all data again"
         )
     if replaces and found.subscriptions:
         warnings.append(
-            f"subscriptions do not get the changes since the restored time again: {_join(found.subscriptions)}."
+            f"subscriptions do not get the changes since the restored time again: {_format_name_list(found.subscriptions)}."
             " Drop each one, truncate its tables, and create it again"
         )
     if found.unlogged:
-        warnings.append(f"unlogged tables are restored empty, in these databases: {_join(found.unlogged)}")
+        warnings.append(f"unlogged tables are restored empty, in these databases: {_format_name_list(found.unlogged)}")
     return warnings
 
 
-def _join(names: list[str]) -> str:
+def _format_name_list(names: list[str]) -> str:
     listed = ", ".join(repr(name[:63]) for name in names[:_MAX_LISTED])
     return listed if len(names) <= _MAX_LISTED else f"{listed} and {len(names) - _MAX_LISTED} more"
 

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from consensus.model.database import MIN_POSTGRES_MAJOR
 from runtime.databases import preconditions, settings
 from runtime.databases.positions import Timeline, format_position, name_history, parse_history
-from runtime.databases.preconditions import Configuration, Override
+from runtime.databases.preconditions import Configuration, SyncCommitOverride
 from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first_error, quote
 from runtime.databases.settings import PREFIX, ROLE
 
@@ -89,7 +89,7 @@ class ServerFacts(Struct, frozen=True, kw_only=True):
     segment_bytes: int
 
 
-class Receiver(Struct, frozen=True, kw_only=True):
+class WalReceiverStatus(Struct, frozen=True, kw_only=True):
     """The server's view of one WAL receiver (`pg_receivewal`).
 
     `replied` is the time of the receiver's last message.
@@ -114,7 +114,7 @@ class ReplicationProgress(Struct, frozen=True, kw_only=True):
 
     position: int
     standby: str
-    receiver: Receiver | None = None
+    receiver: WalReceiverStatus | None = None
     waiters: frozenset[str] = frozenset()
     obstacle: str = ""
     reload_error: str = ""
@@ -127,7 +127,7 @@ class _Observation(Struct, frozen=True, kw_only=True):
     standby: str
     is_included: bool
     configuration: Configuration
-    receiver: Receiver | None = None
+    receiver: WalReceiverStatus | None = None
 
 
 class WalClockReading(Struct, frozen=True, kw_only=True):
@@ -150,15 +150,15 @@ def explain_unsupported(facts: ServerFacts) -> str:
     return "it is a standby of another server, or is still recovering" if facts.is_standby else ""
 
 
-async def _select(session: Session, columns: str, kind: type[T]) -> T:
+async def _select_as_struct(session: Session, columns: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(await session.ask(f"SELECT to_json(one) FROM (SELECT {columns}) one"), type=kind)
     except msgspec.MsgspecError as error:
         raise QueryFailed(f"unexpected response: {error}") from error
 
 
-async def read_facts(session: Session) -> ServerFacts:
-    return await _select(session, _FACTS, ServerFacts)
+async def read_server_facts(session: Session) -> ServerFacts:
+    return await _select_as_struct(session, _FACTS, ServerFacts)
 
 
 def _render_echo(text: str) -> str:
@@ -183,7 +183,7 @@ class Server:
         self._open_other = open_other
         self.configuration = Configuration(running={})
         self._observed_s = 0.0
-        self._overrides: dict[Override, tuple[float, float]] = {}
+        self._overrides: dict[SyncCommitOverride, tuple[float, float]] = {}
         """For each unsafe `synchronous_commit` override, the period (by the server's clock) in which it applied to new
         sessions.
         """
@@ -197,7 +197,7 @@ class Server:
         # This session's own commits must go through while those of clients wait.
         await self._session.ask("SET synchronous_commit = local")
         await self._run_program("[ ! -L pg_wal ]", "its pg_wal is outside of the data directory")
-        await self._include_own()
+        await self._include_hivemind_conf()
         await self.observe("")
 
     async def test_login(self) -> str:
@@ -221,7 +221,7 @@ class Server:
 
     # -- files
 
-    async def _include_own(self) -> None:
+    async def _include_hivemind_conf(self) -> None:
         before = await self._read(settings.AUTO_CONF)
         own_limit = await self._session.ask(
             "SELECT setting FROM pg_file_settings WHERE lower(name) = 'max_slot_wal_keep_size'"
@@ -267,14 +267,14 @@ class Server:
                 coalesce(flush_lsn - '0/0', 0) AS flushed, coalesce(reply_time::text, '') AS replied
             FROM pg_stat_replication WHERE application_name = {quote(standby)} AND usename = '{ROLE}'
             ORDER BY backend_start DESC LIMIT 1) one) AS receiver"""
-        seen = await _select(self._session, f"{_OBSERVATION}, {receiver}", _Observation)
+        seen = await _select_as_struct(self._session, f"{_OBSERVATION}, {receiver}", _Observation)
         if not seen.is_included:
-            await self._include_own()
+            await self._include_hivemind_conf()
         # `prepare` has masked the source of this setting, but not its initial value.
         running = seen.configuration.running
         level = replace(running["synchronous_commit"], source=self.facts.commit_source)
         self.configuration = found = replace(seen.configuration, running={**running, "synchronous_commit": level})
-        lingering = await self._explain_lingering(found.overrides, seen.at_s)
+        lingering = await self._explain_stale_override(found.overrides, seen.at_s)
         return ReplicationProgress(
             position=seen.position,
             standby=seen.standby,
@@ -284,7 +284,7 @@ class Server:
             reload_error=found.reload_error,
         )
 
-    async def _explain_lingering(self, overrides: Collection[Override], at_s: float) -> str:
+    async def _explain_stale_override(self, overrides: Collection[SyncCommitOverride], at_s: float) -> str:
         """Describe a session that still uses an unsafe `synchronous_commit` override that was since removed.
 
         A session keeps the value that its role or database had at login. Returns "" if there is no such session.
@@ -319,7 +319,7 @@ class Server:
     async def require(self, standby: str) -> None:
         """Set the synchronous standby that commits wait for, and persist the setting. "" means none."""
         await self._write(settings.HIVEMIND_CONF, settings.render_hivemind_conf(standby))
-        await self._include_own()
+        await self._include_hivemind_conf()
 
     async def settle(self) -> None:
         """Wait until the last change of the synchronous standby applies to all future commits."""
@@ -344,9 +344,9 @@ class Server:
             await self._run_program(script, f"its file {hba} cannot be written, and lacks `{settings.HBA_LINE}`")
             await self._session.ask("SELECT pg_reload_conf()")
         await self.drop_slots(STREAM_SLOTS, kept=[slot])
-        if await self._find_slot(slot) is None:
-            await self.advance_slot(slot, await self.provide_slot(slot), to_end=True)
-        await self._disconnect(f"slot_name = '{slot}'")
+        if await self._read_slot_position(slot) is None:
+            await self.advance_slot(slot, await self.ensure_slot(slot), to_end=True)
+        await self._terminate_slot_users(f"slot_name = '{slot}'")
         return password
 
     async def dismiss(self) -> None:
@@ -355,7 +355,7 @@ class Server:
 
     # -- slots
 
-    async def _find_slot(self, name: str) -> int | None:
+    async def _read_slot_position(self, name: str) -> int | None:
         """Return the WAL position from which the replication slot retains data.
 
         Return None if the slot is missing or has exceeded the size limit.
@@ -365,15 +365,15 @@ class Server:
         )
         return int(text) if text.isdigit() else None
 
-    async def provide_slot(self, name: str) -> int:
+    async def ensure_slot(self, name: str) -> int:
         """Create the replication slot if needed, and return the position from which it retains WAL.
 
         A new slot starts at the last checkpoint.
         """
-        if (position := await self._find_slot(name)) is None:
+        if (position := await self._read_slot_position(name)) is None:
             await self.drop_slots(name)
             await self._session.ask(f"SELECT pg_create_physical_replication_slot('{name}', true)")
-            position = await self._find_slot(name)
+            position = await self._read_slot_position(name)
         if position is None:
             raise QueryFailed(f"replication slot {name} keeps no WAL")
         return position
@@ -387,20 +387,20 @@ class Server:
 
     async def drop_slots(self, prefix: str, *, kept: Collection[str] = ()) -> None:
         which = f"starts_with(slot_name::text, '{prefix}') AND slot_name <> ALL ('{{{','.join(kept)}}}')"
-        await self._disconnect(which)
+        await self._terminate_slot_users(which)
         await self._session.ask(f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {which}")
 
-    async def _disconnect(self, which: str) -> None:
+    async def _terminate_slot_users(self, which: str) -> None:
         terminate = f"SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE active AND {which}"
         while await self._session.ask(terminate):  # noqa: ASYNC110 (the process ends within moments)
             await trio.sleep(0.05)
 
     # -- archive
 
-    async def read_moment(self) -> WalClockReading:
+    async def read_wal_clock(self) -> WalClockReading:
         columns = f"""{_NOW_S} AS at_s, pg_current_snapshot()::text AS transactions, {_FLUSHED} AS flushed,
             pg_current_wal_insert_lsn() - '0/0' AS inserted"""
-        return await _select(self._session, columns, WalClockReading)
+        return await _select_as_struct(self._session, columns, WalClockReading)
 
     async def commit_mark(self) -> None:
         """Commit a no-op transaction as a time marker in the WAL.

@@ -22,13 +22,13 @@ MAX_SLOT_WAL_MIB = 2047
 """The maximum WAL that a replication slot retains. The odd value distinguishes it from a user's own limit, which is
 preserved.
 """
-REPLAY = "\nrestore_command = 'false hivemind'\nhot_standby = 'off'\n"
+REPLAY_SETTINGS = "\nrestore_command = 'false hivemind'\nhot_standby = 'off'\n"
 """Settings that let a promoted volume copy replay `pg_wal`, and stop clients from reading stale rows meanwhile."""
 
 _LIMIT = f"max_slot_wal_keep_size = '{MAX_SLOT_WAL_MIB}MB'"
 # ALTER SYSTEM rewrites the file, replacing an `include` with the settings of the included file. The `postmaster` module
 # comments the setting out by overwriting its first letter.
-_OURS = re.compile(
+_HIVEMIND_LINE = re.compile(
     rf"include_if_exists '{re.escape(MARKER_DIRECTORY)}/|[s#]ynchronous_standby_names = '{PREFIX}|{_LIMIT}$"
 )
 
@@ -40,10 +40,10 @@ def render_hivemind_conf(standby: str) -> str:
 
 def strip_auto_conf(text: str) -> str:
     """Return the contents of `postgresql.auto.conf` with Hivemind's lines removed."""
-    replay = REPLAY.strip().splitlines()
+    replay = REPLAY_SETTINGS.strip().splitlines()
     lines = text.split("\n")
     ours = replay if replay[0] in lines else []
-    return "".join(f"{line}\n" for line in lines if line and line not in ours and not _OURS.match(line))
+    return "".join(f"{line}\n" for line in lines if line and line not in ours and not _HIVEMIND_LINE.match(line))
 
 
 def render_auto_conf(text: str, data_directory: str, *, limits_slots: bool) -> str:

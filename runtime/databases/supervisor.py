@@ -1,8 +1,8 @@
 """Supervise one running PostgreSQL server from its node.
 
 The supervisor records the server's version and data location in the cluster state, runs its WAL archivers, and
-maintains its synchronous standby (`SyncReplication`). While the daemon has no usable SQL session, `Fallback` runs
-instead, so that commits do not stay blocked.
+maintains its synchronous standby (`SyncReplication`). While the daemon has no usable SQL session,
+`SyncReplicationFallback` runs instead, so that commits do not stay blocked.
 """
 
 from __future__ import annotations
@@ -23,22 +23,28 @@ from consensus.model.database import DataFacts, WalStream
 from consensus.model.task import Task
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import is_in_pool
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.databases.archive import OpenArchive
-from runtime.databases.archiving import Archiving
+from runtime.databases.archiving import ArchiverManager
 from runtime.databases.commit_alerts import CommitAlerts
-from runtime.databases.fallback import Cause, Fallback
-from runtime.databases.layout import explain_layout
+from runtime.databases.fallback import FallbackCause, SyncReplicationFallback
+from runtime.databases.layout import explain_data_outside_volume
 from runtime.databases.postmaster import Postmaster
-from runtime.databases.preconditions import explain_incomplete, explain_no_slots
-from runtime.databases.server import Server, ServerFacts, explain_unsupported, read_facts
+from runtime.databases.preconditions import explain_incomplete_snapshot, explain_no_slots
+from runtime.databases.server import Server, ServerFacts, explain_unsupported, read_server_facts
 from runtime.databases.services import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
 from runtime.databases.session import QueryFailed, SessionLost, describe_first_error, open_session
 from runtime.databases.settings import PREFIX
-from runtime.databases.sync_replication import STALL_S, RecordDeps, RoundLink, SyncReplication, SyncReplicationDeps
+from runtime.databases.sync_replication import (
+    STALL_S,
+    StreamRecordDeps,
+    SyncReplication,
+    SyncReplicationDeps,
+    SyncRoundSender,
+)
 from runtime.databases.versions import locate_in_volume
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
@@ -65,7 +71,7 @@ class SupervisorDeps(Struct, frozen=True, kw_only=True):
     nodes: Nodes
     engine: Engine
     open_archive: OpenArchive
-    find_link: Callable[[str, int, str], RoundLink | None]
+    find_link: Callable[[str, int, str], SyncRoundSender | None]
     is_unfenced: Callable[[], bool]
     locate_volume: Callable[[str], Awaitable[VolumeState]]
 
@@ -88,7 +94,7 @@ class ServerSupervisor:
         self._spec = spec
         self._engine_id = engine_id
         self._deps = deps
-        self._record = RecordDeps(
+        self._record = StreamRecordDeps(
             node_id=deps.nodes.node_id,
             get_state=lambda: deps.fsm.state,
             proposer=deps.proposer,
@@ -99,12 +105,12 @@ class ServerSupervisor:
         self._confirmation: SyncReplication | None = None
         self._server: Server | None = None
         self._turn = trio.Lock()
-        """Prevents `SyncReplication` from starting in the middle of a `Fallback` step."""
+        """Prevents `SyncReplication` from starting in the middle of a `SyncReplicationFallback` step."""
         self._attempt = trio.CancelScope()
-        self._cause: Cause = "connecting"
+        self._cause: FallbackCause = "connecting"
         self._problem = _STARTING
         self._login_problem = ""
-        self.archiving = Archiving(
+        self.archiving = ArchiverManager(
             task.app,
             spec,
             node_id=deps.nodes.node_id,
@@ -141,7 +147,9 @@ class ServerSupervisor:
             nursery.cancel_scope.cancel()
 
     async def _try_to_supervise(self) -> bool:
-        """Run `_supervise` once, and return whether it returned normally. Either way, `Fallback` then takes over."""
+        """Run `_supervise` once, and return whether it returned normally. Either way, `SyncReplicationFallback` then
+        takes over.
+        """
         has_returned = is_unfit = is_lost = False
         problem = "the server does not respond"
         try:
@@ -171,70 +179,70 @@ class ServerSupervisor:
         """
         connect = partial(open_session, self._deps.engine, self._engine_id, await self._find_data_directory())
         async with connect() as session:
-            facts = await read_facts(session)
+            facts = await read_server_facts(session)
             server = Server(session, facts, connect)
             if self._spec.database is None:
                 await self._release(server)
                 return
-            data = await self._report(facts)
+            data = await self._report_data_facts(facts)
             if unsupported := explain_unsupported(facts):
                 raise _Postponed(unsupported)
             seen = await self._postmaster.find_directory()
-            if seen is not None and (misplaced := await self._explain_layout(seen, data)):
-                await self._give_up(server, misplaced)
+            if seen is not None and (misplaced := await self._explain_misplaced_data(seen, data)):
+                await self._drop_slots_and_fail(server, misplaced)
             await server.prepare()
             await self._check(server)
             async with self._turn:
-                deps = self._make_deps(facts, _UNSEEN if seen is None else "")
+                deps = self._make_replication_deps(facts, _UNSEEN if seen is None else "")
                 self._confirmation, self._server = SyncReplication(self._app, server, deps), server
                 self._fallback, self._login_problem = self._make_fallback(), ""
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._confirmation.run)
-                nursery.start_soon(self._keep_checking, server)
+                nursery.start_soon(self._check_configuration_loop, server)
                 nursery.start_soon(self._keep_testing_login, server)
-                await self.archiving.run_archivers(server, data, partial(self._describe_data, facts))
+                await self.archiving.run_archivers(server, data, partial(self._build_data_facts, facts))
                 nursery.cancel_scope.cancel()
 
     # -- preconditions of both synchronous replication and archiving
 
     async def _find_data_directory(self) -> str:
         """Return the server's data directory in its container, or "" if unknown. It may differ from PGDATA."""
-        await self._attach()
+        await self._attach_postmaster()
         with trio.move_on_after(_LOCK_FILE_S):
             while self._postmaster.is_attached:
-                if directory := await self._postmaster.name_directory():
+                if directory := await self._postmaster.read_container_data_path():
                     return directory
                 await trio.sleep(0.2)
         return ""
 
-    async def _attach(self) -> None:
+    async def _attach_postmaster(self) -> None:
         if not self._postmaster.is_attached:
             try:
                 self._postmaster.attach(await self._deps.engine.inspect(self._engine_id))
             except EngineError as error:
                 raise SessionLost(str(error)) from error
 
-    async def _explain_layout(self, seen: Path, data: DataFacts) -> str:
+    async def _explain_misplaced_data(self, seen: Path, data: DataFacts) -> str:
         if not is_in_pool(self._deps.fsm.state, data.volume):
             return ""
         volume = await self._deps.locate_volume(data.volume)
         try:
-            return await trio.to_thread.run_sync(explain_layout, seen, Path(volume.path), data.directory)
+            return await trio.to_thread.run_sync(explain_data_outside_volume, seen, Path(volume.path), data.directory)
         except OSError as error:
             raise VolumeError(f"its data directory cannot be examined: {error}") from error
 
     async def _check(self, server: Server) -> None:
         if problem := explain_no_slots(server.configuration):
-            await self._give_up(server, problem)
+            await self._drop_slots_and_fail(server, problem)
         # Archivers continue with incomplete base backups, and report this problem.
-        self._problem = explain_incomplete(server.configuration)
+        self._problem = explain_incomplete_snapshot(server.configuration)
 
-    async def _keep_checking(self, server: Server) -> None:
+    async def _check_configuration_loop(self, server: Server) -> None:
         while True:
             await trio.sleep(_TICK_S)
             await self._check(server)
 
-    async def _give_up(self, server: Server, problem: str) -> None:
+    async def _drop_slots_and_fail(self, server: Server, problem: str) -> None:
         """Drop Hivemind's replication slots and raise `_Unfit`.
 
         Slots that nobody advances would fill the disk, or prevent the server from starting.
@@ -252,10 +260,10 @@ class ServerSupervisor:
 
     # -- while `SyncReplication` is not running
 
-    def _make_fallback(self) -> Fallback:
-        return Fallback(self._app, self._postmaster, self._record, self._has_engine)
+    def _make_fallback(self) -> SyncReplicationFallback:
+        return SyncReplicationFallback(self._app, self._postmaster, self._record, self._is_engine_reachable)
 
-    async def _has_engine(self) -> bool:
+    async def _is_engine_reachable(self) -> bool:
         with suppress(EngineError):
             await self._deps.engine.ping()
             return True
@@ -286,11 +294,11 @@ class ServerSupervisor:
         # Until the deployment finishes, it may roll back to a spec with `database`.
         await fsm.watch.wait_until(lambda: (app := fsm.state.apps.get(self._app)) is None or not app.spec.database)
         await server.release()
-        attempt = await try_command(self._deps.proposer, ForgetDatabase(self._app))
+        attempt = await try_propose(self._deps.proposer, ForgetDatabase(self._app))
         if not attempt.is_accepted:
             raise _Postponed(attempt.problem)
 
-    def _describe_data(self, facts: ServerFacts) -> DataFacts:
+    def _build_data_facts(self, facts: ServerFacts) -> DataFacts:
         state = self._deps.fsm.state
         spec = state.resolve_spec(self._task) if self._task.id in state.tasks else self._spec
         name, directory = locate_in_volume(spec, facts.data_directory) or ("", "")
@@ -305,15 +313,15 @@ class ServerSupervisor:
             preloaded=facts.preloaded,
         )
 
-    async def _report(self, facts: ServerFacts) -> DataFacts:
-        data, known = self._describe_data(facts), self._deps.fsm.state.databases.get(self._app)
+    async def _report_data_facts(self, facts: ServerFacts) -> DataFacts:
+        data, known = self._build_data_facts(facts), self._deps.fsm.state.databases.get(self._app)
         if known is None or known.data != data:
-            attempt = await try_command(self._deps.proposer, ReportDatabase(self._app, self._deps.nodes.node_id, data))
+            attempt = await try_propose(self._deps.proposer, ReportDatabase(self._app, self._deps.nodes.node_id, data))
             if not attempt.is_accepted:
                 raise _Postponed(f"its data cannot be recorded: {attempt.problem}")
         return data
 
-    def _make_deps(self, facts: ServerFacts, obstacle: str) -> SyncReplicationDeps:
+    def _make_replication_deps(self, facts: ServerFacts, obstacle: str) -> SyncReplicationDeps:
         deps = self._deps
 
         async def receive(stream: WalStream, password: str, resumes: bool) -> None:
@@ -357,10 +365,10 @@ class ServerSupervisor:
             await alerts.reconcile_commits_alert(status, is_serving=is_serving, blocked_s=blocked_s)
             if is_serving:
                 await alerts.reconcile_risk_alert(
-                    "" if confirmation is None else self._describe_login() or confirmation.risk
+                    "" if confirmation is None else self._describe_login_failure() or confirmation.risk
                 )
 
-    def _describe_login(self) -> str:
+    def _describe_login_failure(self) -> str:
         return self._login_problem and (
             f"a new login fails: {self._login_problem}. Hivemind logs in with POSTGRES_USER and POSTGRES_PASSWORD."
             " Once its current session ends, for example at a restart, there is no automatic failover and no WAL is"

@@ -32,12 +32,12 @@ from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.databases import (
     find_data_group,
     find_server_task,
-    find_stream,
+    find_wal_stream,
     map_synchronous_nodes,
-    may_confirm,
+    may_confirm_wal_stream,
 )
 from consensus.queries.volumes.volume_groups import count_copies, is_damaged
-from consensus.replica.background_proposals import ProposalAttempt, try_command
+from consensus.replica.background_proposals import ProposalAttempt, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.backoff import Backoff
@@ -80,22 +80,24 @@ class ReplicationServer(Protocol):
     async def acknowledge(self, waiters: Collection[str]) -> None: ...
 
 
-class Delivered(Protocol):
+class DeliveredRound(Protocol):
     @property
     def at_s(self) -> float: ...
 
 
-class RoundLink(Protocol):
-    """The subset of `runtime.volumes.mirrors.sender.Link`, the sender of sync rounds, that this module needs."""
+class SyncRoundSender(Protocol):
+    """The subset of `runtime.volumes.mirrors.sender.ReplicationLink`, the sender of sync rounds, that this module
+    needs.
+    """
 
     @property
     def problem(self) -> str: ...
     @property
-    def delivered(self) -> Delivered | None: ...
-    async def deliver(self) -> Delivered: ...
+    def delivered(self) -> DeliveredRound | None: ...
+    async def deliver(self) -> DeliveredRound: ...
 
 
-class RecordDeps(Struct, frozen=True, kw_only=True):
+class StreamRecordDeps(Struct, frozen=True, kw_only=True):
     """The dependencies for reading and updating the cluster's record of a WAL stream.
 
     Attributes:
@@ -109,7 +111,7 @@ class RecordDeps(Struct, frozen=True, kw_only=True):
     is_unfenced: Callable[[], bool]
 
 
-class SyncReplicationDeps(RecordDeps, frozen=True, kw_only=True):
+class SyncReplicationDeps(StreamRecordDeps, frozen=True, kw_only=True):
     """The dependencies of `SyncReplication`: access to the cluster state and to the mirror nodes.
 
     Attributes:
@@ -120,7 +122,7 @@ class SyncReplicationDeps(RecordDeps, frozen=True, kw_only=True):
         obstacle: if not empty, a reason to use no synchronous standby, regardless of what the server reports.
     """
 
-    find_link: Callable[[str, int, str], RoundLink | None]
+    find_link: Callable[[str, int, str], SyncRoundSender | None]
     receive: Callable[[WalStream, str, bool], Awaitable[None]]
     trim: Callable[[WalStream, int], Awaitable[None]]
     obstacle: str = ""
@@ -130,7 +132,7 @@ class _GivenUp(Exception):
     """The WAL stream must be abandoned. The message gives the reason."""
 
 
-def name_standby(stream_id: str) -> str:
+def make_standby_name(stream_id: str) -> str:
     return f"{PREFIX}{stream_id}"
 
 
@@ -142,7 +144,7 @@ def must_wait_for_standby(state: State, app: str) -> bool:
     return row.spec.without_copy == "wait" and count_copies(state, database.data.volume) > 1
 
 
-def may_commit_without_record(deps: RecordDeps, app: str, attempt: ProposalAttempt) -> bool:
+def may_commit_without_record(deps: StreamRecordDeps, app: str, attempt: ProposalAttempt) -> bool:
     """Return whether commits may proceed without a standby although ending their stream in Raft failed.
 
     They may if no mirror would be promoted based on the stale record, or if an admin has accepted that risk.
@@ -202,7 +204,7 @@ class SyncReplication:
                 await self._follow(stream)
             await self._replace_stream()
             if self._find_stream() is None:
-                is_stuck = self.status.commits == "waiting" and not self._must_wait()
+                is_stuck = self.status.commits == "waiting" and not self._must_wait_for_standby()
                 await trio.sleep(_QUICK_TICK_S if is_stuck and not self._may_have_record else _TICK_S)
 
     async def _observe(self, standby: str) -> ReplicationProgress:
@@ -211,7 +213,7 @@ class SyncReplication:
         self.waiters.note(seen.waiters)
         return self._last
 
-    async def _require(self, standby: str, seen: ReplicationProgress) -> None:
+    async def _set_sync_standby(self, standby: str, seen: ReplicationProgress) -> None:
         # While a configuration error makes the server ignore its files, rewriting them has no effect.
         if not seen.reload_error or standby != self._required:
             await self._server.require(standby)
@@ -219,7 +221,7 @@ class SyncReplication:
 
     def _find_stream(self) -> WalStream | None:
         state = self._deps.get_state()
-        stream = find_stream(state, state.databases[self._app]) if self._app in state.databases else None
+        stream = find_wal_stream(state, state.databases[self._app]) if self._app in state.databases else None
         if stream is None or stream.id == self._ended:
             return None
         task = find_server_task(state, state.databases[self._app])
@@ -228,7 +230,7 @@ class SyncReplication:
         # After a failover, the old primary keeps running briefly. Its WAL must not enter the new primary's stream.
         return stream if state.volume_groups[stream.group].writer == self._deps.node_id else None
 
-    def _must_wait(self) -> bool:
+    def _must_wait_for_standby(self) -> bool:
         return must_wait_for_standby(self._deps.get_state(), self._app)
 
     # -- without a stream
@@ -240,19 +242,19 @@ class SyncReplication:
             return
         hindrance = seen.obstacle or _describe_reload_error(seen)
         node_id, lack = ("", hindrance) if hindrance else self._choose_mirror()
-        wanted = PLACEHOLDER_STANDBY if self._must_wait() and not seen.obstacle else ""
+        wanted = PLACEHOLDER_STANDBY if self._must_wait_for_standby() and not seen.obstacle else ""
         is_ours = seen.standby.startswith(PREFIX) or not seen.standby
         self._update_status(seen, self._failure if lack == "paused" else lack or "a synchronous standby is starting")
         # An earlier ConfirmWalStream may still be in flight, so the local state alone cannot justify unblocking
         # commits.
         if node_id or database.stream is not None or (self._may_have_record and seen.standby not in ("", wanted)):
-            attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
+            attempt = await try_propose(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
             self._may_have_record = bool(node_id) or not attempt.is_accepted
             if not attempt.is_accepted and not may_commit_without_record(self._deps, self._app, attempt):
                 self._update_status(seen, f"the cluster cannot record the loss of the standby: {attempt.problem}")
                 return
         if is_ours and seen.standby != wanted:
-            await self._require(wanted, seen)
+            await self._set_sync_standby(wanted, seen)
         # The setting does not take effect while a file has an error, nor during an immediate checkpoint.
         is_released = is_ours and not wanted and (seen.reload_error or not seen.standby)
         if is_released and before is not None and (stuck := before.waiters & seen.waiters):
@@ -281,7 +283,7 @@ class SyncReplication:
                 lacks[node_id] = f"node {node_id}, which has the replica, is down"
             elif link is not None and link.problem:
                 lacks[node_id] = f"the replica is lagging: {link.problem}"
-            elif not is_fresh and not self._must_wait():
+            elif not is_fresh and not self._must_wait_for_standby():
                 lacks[node_id] = f"the replica on node {node_id} has not caught up yet"
             elif node_id == but or now_s < self._again_at_s.get(node_id, -math.inf):
                 lacks[node_id] = "paused"
@@ -316,7 +318,7 @@ class SyncReplication:
         self._has_slots, self._may_have_record, began_s = True, True, trio.current_time()
         try:
             async with trio.open_nursery() as nursery:
-                await self._watch(stream, nursery)
+                await self._poll_stream(stream, nursery)
                 nursery.cancel_scope.cancel()
         except* (_GivenUp, VolumeError, QueryFailed) as errors:
             reason = describe_first_error(errors)
@@ -328,13 +330,13 @@ class SyncReplication:
             self._again_at_s[stream.node_id] = trio.current_time() + pauses.next_s()
         self._ended = stream.id
 
-    async def _watch(self, stream: WalStream, nursery: trio.Nursery) -> None:
-        name, before, farthest = name_standby(stream.id), None, 0
+    async def _poll_stream(self, stream: WalStream, nursery: trio.Nursery) -> None:
+        name, before, farthest = make_standby_name(stream.id), None, 0
         moved_s, started_s = trio.current_time(), -math.inf
         has_streamed, self._is_confirming = stream.is_confirmed, False
         positions: deque[tuple[float, int]] = deque()
         stored = WaitingCommits()
-        nursery.start_soon(self._trim, stream, positions)
+        nursery.start_soon(self._trim_received_wal_loop, stream, positions)
         while (current := self._find_stream()) is not None and current.id == stream.id:
             asked_s, seen = trio.current_time(), await self._observe(name)
             receiver = seen.receiver
@@ -342,33 +344,33 @@ class SyncReplication:
                 raise _GivenUp(seen.obstacle or "the server no longer waits for it")
             if seen.reload_error and seen.standby != name:
                 raise _GivenUp(_describe_reload_error(seen))
-            await self._acknowledge_stored(stored, before or seen, seen)
+            await self._unblock_flushed_commits(stored, before or seen, seen)
             if not positions or seen.position - positions[-1][1] >= _TRIM_BYTES:
                 positions.append((trio.current_time(), seen.position))
             if seen.position - positions[0][1] > _MAX_UNTRIMMED_BYTES:
                 raise _GivenUp("its standby is too far behind")
-            if _has_progressed(before, seen, farthest) or self._is_awaited(stream):
+            if _has_progressed(before, seen, farthest) or self._is_waiting_for_down_node(stream):
                 moved_s = trio.current_time()
             is_patient = not seen.standby or (not has_streamed and self._is_last_resort(stream))
             if asked_s - moved_s > (_RECEIVER_START_TIMEOUT_S if is_patient else STALL_S):
                 raise _GivenUp("its WAL receiver does not respond")
-            if receiver is None and started_s < moved_s and not self._is_awaited(stream):
+            if receiver is None and started_s < moved_s and not self._is_waiting_for_down_node(stream):
                 started_s = trio.current_time()
                 password = await self._server.admit(stream.id)
                 nursery.start_soon(self._deps.receive, stream, password, has_streamed)
             elif receiver is not None and receiver.is_streaming and receiver.flushed:
                 has_streamed = True
                 if seen.standby != name:
-                    await self._require(name, seen)
+                    await self._set_sync_standby(name, seen)
                 elif receiver.is_synchronous and not current.is_confirmed and self._may_confirm():
                     self._is_confirming = True
-                    nursery.start_soon(self._confirm, stream)
+                    nursery.start_soon(self._confirm_stream, stream)
             self._update_status(seen, self._explain_waiting(stream, seen), stream)
             before, farthest = seen, max(farthest, 0 if receiver is None else receiver.flushed)
             is_calm = current.is_confirmed and receiver is not None and asked_s - self._applied_s > _APPLY_S
             await trio.sleep(_TICK_S if is_calm else _QUICK_TICK_S)
 
-    async def _acknowledge_stored(
+    async def _unblock_flushed_commits(
         self, stored: WaitingCommits, before: ReplicationProgress, seen: ReplicationProgress
     ) -> None:
         """Unblock the commits whose WAL the receiver has flushed.
@@ -380,22 +382,24 @@ class SyncReplication:
         stored.note(key for key in seen.waiters if key in covered or key in stored)
         # On a busy machine, any commit may be slow to notice that its wait is over.
         is_known = trio.current_time() - self._applied_s < _APPLY_S
-        if applying := stored.list_older(_QUICK_TICK_S / 2 if is_known else _WAKE_S):
+        if applying := stored.list_older_than(_QUICK_TICK_S / 2 if is_known else _WAKE_S):
             self._applied_s = trio.current_time()
             await self._server.acknowledge(applying)
 
     def _may_confirm(self) -> bool:
         state = self._deps.get_state()
         return (
-            not self._is_confirming and self._app in state.databases and may_confirm(state, state.databases[self._app])
+            not self._is_confirming
+            and self._app in state.databases
+            and may_confirm_wal_stream(state, state.databases[self._app])
         )
 
     def _explain_waiting(self, stream: WalStream, seen: ReplicationProgress) -> str:
-        if self._is_awaited(stream):
+        if self._is_waiting_for_down_node(stream):
             return f"node {stream.node_id}, which has the replica, is down"
         return "" if seen.receiver and seen.receiver.is_synchronous else "a synchronous standby is starting"
 
-    def _is_awaited(self, stream: WalStream) -> bool:
+    def _is_waiting_for_down_node(self, stream: WalStream) -> bool:
         """Return whether the stream's node is down and commits would block even without this stream.
 
         In that case the stream is kept, so that the node remains eligible for failover.
@@ -404,13 +408,13 @@ class SyncReplication:
 
     def _is_last_resort(self, stream: WalStream) -> bool:
         """Return whether commits would stay blocked without this stream, because no other mirror can replace it."""
-        return self._must_wait() and not self._choose_mirror(but=stream.node_id)[0]
+        return self._must_wait_for_standby() and not self._choose_mirror(but=stream.node_id)[0]
 
-    async def _confirm(self, stream: WalStream) -> None:
+    async def _confirm_stream(self, stream: WalStream) -> None:
         await self._server.settle()
         await self._deliver_round(stream)
         confirm = ConfirmWalStream(self._app, stream.id)
-        while not (await try_command(self._deps.proposer, confirm)).is_answered:  # noqa: ASYNC110
+        while not (await try_propose(self._deps.proposer, confirm)).is_answered:  # noqa: ASYNC110
             await trio.sleep(_TICK_S)
         # The command may have been refused, or may be undone, while the stream goes on.
         await trio.sleep(_TICK_S)
@@ -421,7 +425,7 @@ class SyncReplication:
         find_link = partial(self._deps.find_link, stream.group, stream.epoch, stream.node_id)
         is_delivered = trio.Event()
 
-        async def deliver(link: RoundLink) -> None:
+        async def deliver(link: SyncRoundSender) -> None:
             await link.deliver()
             is_delivered.set()
 
@@ -435,7 +439,7 @@ class SyncReplication:
                         await is_delivered.wait()
                 nursery.cancel_scope.cancel()
 
-    async def _trim(self, stream: WalStream, positions: deque[tuple[float, int]]) -> None:
+    async def _trim_received_wal_loop(self, stream: WalStream, positions: deque[tuple[float, int]]) -> None:
         """Periodically let the mirror delete received WAL that its volume replica already contains.
 
         `positions` holds pairs of a time and the WAL position that the server had reached by then.

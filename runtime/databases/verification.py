@@ -1,7 +1,7 @@
 """Verify a backup schedule's WAL archive by reading it back, to find damage before a restore needs it.
 
 For each restorable time range, the first base backup and all WAL are read. The newest base backup is also read, because
-restores try it first. Other base backups only speed up restores and are skipped. A damaged object gets a `Damage`
+restores try it first. Other base backups only speed up restores and are skipped. A damaged object gets a `DamageMarker`
 marker, which removes it from the restorable ranges.
 """
 
@@ -14,7 +14,7 @@ import trio
 from consensus.encoding.timestamp import format_utc
 from runtime.databases.archive import ObjectDamaged, WalArchive
 from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import Base, Catalog, Chunk, Damage, Entry, History
+from runtime.databases.catalog import Base, Catalog, Chunk, DamageMarker, Entry, History
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import ArchiveRefused, VolumeError
 
@@ -49,7 +49,7 @@ async def verify_archive(
     reader = _Reader(archive, check_backup, skipped)
     try:
         catalog = await reader.read_all()
-        for history in await reader.list_own(catalog):
+        for history in await reader.list_own_histories(catalog):
             for gap, problem in await trio.to_thread.run_sync(_list_gaps, catalog, history, history.line == line):
                 problems.append(problem)
                 await archive.mark_damaged(gap)
@@ -80,7 +80,7 @@ class _Reader:
         self._check_backup = check_backup
         self._done = set(skipped)
 
-    async def list_own(self, catalog: Catalog) -> list[History]:
+    async def list_own_histories(self, catalog: Catalog) -> list[History]:
         histories = sorted({*catalog.histories, *(each.history for each in catalog.damaged)})
         return [each for each in histories if each.owner == self._archive.owner and await self._archive.can_read(each)]
 
@@ -91,11 +91,13 @@ class _Reader:
             catalog = await self._archive.read_catalog()
         while True:
             found, failure = len(self.problems), None
-            needed = await trio.to_thread.run_sync(_list_needed, catalog, await self.list_own(catalog))
+            needed = await trio.to_thread.run_sync(
+                _list_objects_to_verify, catalog, await self.list_own_histories(catalog)
+            )
             # One base at a time, since each may be as large as the volume.
             for kind, readers in ((Base, 1), (Chunk, _PARALLEL_READS)):
                 entries = [each for each in needed if isinstance(each, kind) and each not in self._done]
-                failure = failure or await self._read_each(catalog, entries, readers)
+                failure = failure or await self._verify_in_parallel(catalog, entries, readers)
             if failure is None and len(self.problems) == found:
                 return catalog
             # With the damaged objects excluded, others may be needed. And an unreadable object may simply have expired.
@@ -105,18 +107,18 @@ class _Reader:
 
     async def _unmark_repaired(self, catalog: Catalog) -> bool:
         """Remove the damage markers of objects that are readable again, and return whether there were any."""
-        own, repaired = await self.list_own(catalog), []
+        own, repaired = await self.list_own_histories(catalog), []
         for entry in (each for each in catalog.damaged if each.history in own and not _is_gap(each)):
             try:
                 await self._read(catalog, entry)
             except (StoreError, VolumeError):
                 continue  # The object keeps its marker, and was reported earlier.
             self._done.add(entry)
-            repaired.append(Damage(entry))
+            repaired.append(DamageMarker(entry))
         await self._archive.remove(repaired)
         return bool(repaired)
 
-    async def _read_each(
+    async def _verify_in_parallel(
         self, catalog: Catalog, entries: Iterable[Entry], readers: int
     ) -> tuple[Entry, Exception] | None:
         """Read `entries` with `readers` parallel tasks, marking the damaged objects.
@@ -167,7 +169,7 @@ def _is_gap(entry: Entry) -> bool:
     return isinstance(entry, Chunk) and entry.start == entry.end
 
 
-def _list_needed(catalog: Catalog, histories: Iterable[History]) -> list[Entry]:
+def _list_objects_to_verify(catalog: Catalog, histories: Iterable[History]) -> list[Entry]:
     """Return the objects that must be read to verify the restorable ranges, newest first within each history.
 
     Timeline forks are not included, because their names are their only content.
@@ -186,7 +188,7 @@ def _list_gaps(catalog: Catalog, history: History, is_present: bool) -> list[tup
     A gap with a damage marker was reported earlier. It is returned again only if it is in the current data and no base
     backup follows it.
     """
-    chains, ends = catalog.list_chains(history), catalog.map_ends(history)
+    chains, ends = catalog.list_chains(history), catalog.map_timeline_ends(history)
     marked = [each for each in catalog.damaged if isinstance(each, Chunk) and each.history == history]
     last = max((*ends.items(), *((each.timeline, each.end) for each in marked)), default=None)
     if last is None:

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.added_database import find_added_volume
+from consensus.model.added_database import find_added_database_volume
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
-from consensus.queries.volumes.databases import describe_other_major
+from consensus.queries.volumes.databases import describe_major_mismatch
 from runtime.engine.base import ImageRef
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes import browsing
@@ -38,7 +38,7 @@ def locate_in_volume(spec: AppSpec, path: str) -> tuple[str, str] | None:
     return mount.name, "/".join(browsing.split_path(f"{mount.sub_path or ''}/{path.removeprefix(place)}"))
 
 
-async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -> None:
+async def check_major_version(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -> None:
     """Raise InvalidSpec if the image's PG_MAJOR differs from the major version of the data in the app's volumes."""
     major = image.env.get("PG_MAJOR", "")
     if not major.isdecimal():
@@ -53,11 +53,11 @@ async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -
                 found[mount.name, directory] = version
     versions = {found[own]} if own in found else set(found.values())
     if versions and int(major) not in versions:
-        describe = describe_other_major if find_added_volume(spec) is None else _describe_added
+        describe = describe_major_mismatch if find_added_database_volume(spec) is None else _describe_added_db_mismatch
         raise InvalidSpec(describe(spec, int(major), max(versions)))
 
 
-def _describe_added(spec: AppSpec, of_image: int, of_data: int) -> str:
+def _describe_added_db_mismatch(spec: AppSpec, of_image: int, of_data: int) -> str:
     """Return the mismatch message for a database from `hivemind database add`, whose image is a stack setting."""
     name = short(spec.name)
     return (

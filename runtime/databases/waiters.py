@@ -21,7 +21,7 @@ class WaitingCommits:
         """How long ago the oldest waiting commit was first seen. This keeps growing if polling stops."""
         return trio.current_time() - min(self._since_s.values()) if self._since_s else 0.0
 
-    def list_older(self, age_s: float) -> list[str]:
+    def list_older_than(self, age_s: float) -> list[str]:
         return sorted(key for key, since_s in self._since_s.items() if trio.current_time() - since_s > age_s)
 
     def __contains__(self, key: str) -> bool:

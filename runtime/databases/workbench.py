@@ -35,12 +35,12 @@ _MAX_OUTPUT_BYTES = 64 << 10
 _LOG_LINES = 20
 
 
-def locate(directory: str) -> str:
+def get_helper_path(directory: str) -> str:
     """Return the path, inside a helper container, of a directory in the volume."""
     return f"{VOLUME}/{directory}" if directory else VOLUME
 
 
-def mount_copy(engine_name: str) -> Mount:
+def make_copy_mount(engine_name: str) -> Mount:
     return Mount(kind="volume", source=engine_name, target=VOLUME, is_scratch=True)
 
 
@@ -80,7 +80,7 @@ class WorkContainer:
     async def explain(self, problem: str) -> str:
         """Append the tail of the container's log to `problem`. Raises DatabaseFailed."""
         with translate_errors():
-            return await explain_by_log(self._engine, self._engine_id, problem)
+            return await append_container_log(self._engine, self._engine_id, problem)
 
 
 class Workbench:
@@ -135,9 +135,9 @@ class Workbench:
 
         Raises DatabaseFailed.
         """
-        return self.open_with(app, [mount_copy(engine_name)], work, variables)
+        return self.open_with_mounts(app, [make_copy_mount(engine_name)], work, variables)
 
-    def open_with(
+    def open_with_mounts(
         self,
         app: AppSpec,
         mounts: Sequence[Mount],
@@ -158,7 +158,7 @@ class Workbench:
             container = replace(container, mounts=like.mounts, env=like.env, env_file=like.env_file)
         return self._start(app, container, (*mounts, Mount(kind="bind", source=str(work), target=_WORK)), variables)
 
-    def open_beside(
+    def open_with_shared_mounts(
         self, other: WorkContainer, app: AppSpec, container: ContainerSpec, **variables: str
     ) -> AbstractAsyncContextManager[WorkContainer]:
         """Start and yield `container`, with its own command, sharing the volume copy and work directory of `other`."""
@@ -184,7 +184,7 @@ def build_script(function: str) -> str:
     return "\n".join((read_preset("common"), (files(__package__) / "workbench.sh").read_text(), function))
 
 
-async def explain_by_log(engine: Engine, engine_id: str, problem: str) -> str:
+async def append_container_log(engine: Engine, engine_id: str, problem: str) -> str:
     """Append the errors in a container's log, or else its last lines, to `problem`. Raises EngineError."""
     tail = StderrTail()
     async with engine.logs(engine_id, tail=_LOG_LINES) as batches:

@@ -29,7 +29,7 @@ class Access(Struct, frozen=True, kw_only=True):
     gid: int | None = None
     owner: int | None = None
 
-    def mode_after(self, mode: int) -> int:
+    def compute_new_mode(self, mode: int) -> int:
         """Return the new permission bits for a directory whose current mode is `mode`."""
         mode = stat.S_IMODE(mode) if self.mode is None else self.mode
         return mode if self.gid is None else mode | _GROUP_WRITES
@@ -47,7 +47,7 @@ def apply_access(directory: Path, access: Access) -> None:
     if access.gid is not None and _read_group_xattr(directory) == mark:
         return
     status = directory.stat()
-    mode = access.mode_after(status.st_mode)
+    mode = access.compute_new_mode(status.st_mode)
     if stat.S_IMODE(status.st_mode) != mode or access.gid not in (None, status.st_gid):
         if access.gid is not None:
             _grant_group_recursively(directory, access.gid)

@@ -195,7 +195,7 @@ class ContainerState(Struct, frozen=True, kw_only=True):
     image_volumes: Mapping[str, str] = {}
 
 
-class ContainerSetup(Struct, frozen=True, kw_only=True):
+class ForeignContainerDetails(Struct, frozen=True, kw_only=True):
     """The details of a container that was created by a program other than Hivemind.
 
     Attributes:
@@ -512,14 +512,16 @@ class Engine(Protocol):
     async def inspect(self, engine_id: str) -> ContainerState:
         """Return the state of the container with this id or name. Raises ContainerNotFound."""
 
-    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+    async def inspect_setup(self, engine_id: str) -> ForeignContainerDetails:
         """Return the details of a container that another program created. Raises ContainerNotFound."""
 
     async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
         """Return Docker's inspection data of an image. Raises ImageNotFound."""
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
-        """Durably change a container's `ContainerSetup.restart_policy`. Raises ContainerNotFound or InvalidSpec."""
+        """Durably change a container's `ForeignContainerDetails.restart_policy`. Raises ContainerNotFound or
+        InvalidSpec.
+        """
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         """Return all containers, running or not, that have all of `labels`.

@@ -47,11 +47,11 @@ class Cgroups:
             return controller in (self.root / "cgroup.controllers").read_text().split()
         return (self.root / controller / "cgroup.procs").exists()
 
-    def has_child(self, group: str, container_id: str) -> bool:
+    def has_container_as_child(self, group: str, container_id: str) -> bool:
         """Return whether a running container's cgroup is a direct child of `group`."""
         return any(any(self.folder(controller, group).glob(f"*{container_id}*")) for controller in CONTROLLERS)
 
-    def read_group(self, controller: Controller, pid: int | str) -> str:
+    def read_process_cgroup(self, controller: Controller, pid: int | str) -> str:
         """Return the cgroup of a process. Raises OSError."""
         for line in (self.proc / f"{pid}/cgroup").read_text().splitlines():
             _, names, path = line.split(":", 2)

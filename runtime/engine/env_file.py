@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from consensus.model.expansion import TooLarge, limit_document
+from consensus.model.expansion import TooLarge, limit_document_expansion
 from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import InvalidSpec
@@ -36,7 +36,7 @@ def with_env_file(spec: ContainerSpec) -> ContainerSpec:
         raise InvalidSpec(f"{spec.name}: its settings have {error}") from None
 
 
-@limit_document(EXPANSION_LIMIT_NAME)
+@limit_document_expansion(EXPANSION_LIMIT_NAME)
 def _expand_spec(spec: ContainerSpec, secrets: Mapping[str, str]) -> ContainerSpec:
     return replace(
         spec,

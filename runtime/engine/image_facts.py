@@ -29,7 +29,7 @@ class ImageFacts(Struct, frozen=True, kw_only=True):
     command: tuple[str, ...] = ()
 
 
-class _Process(Struct, frozen=True, rename="pascal"):
+class _RuntimeConfig(Struct, frozen=True, rename="pascal"):
     volumes: dict[str, Any] | None = None
     exposed_ports: dict[str, Any] | None = None
     env: list[str] | None = None
@@ -38,10 +38,12 @@ class _Process(Struct, frozen=True, rename="pascal"):
 
 
 class _Config(Struct, frozen=True):
-    config: _Process | None = None
+    config: _RuntimeConfig | None = None
 
 
-def parse_facts(volumes: Iterable[str] | None, ports: Iterable[str] | None, env: Iterable[str] | None) -> ImageFacts:
+def build_image_facts(
+    volumes: Iterable[str] | None, ports: Iterable[str] | None, env: Iterable[str] | None
+) -> ImageFacts:
     """Build `ImageFacts` from the `Volumes`, `ExposedPorts` and `Env` fields of an image's configuration."""
     texts = (text.removesuffix("/tcp") for text in ports or ())
     numbers = {int(text) for text in texts if text.isdecimal() and len(text) <= 5}
@@ -54,21 +56,21 @@ def parse_facts(volumes: Iterable[str] | None, ports: Iterable[str] | None, env:
     )
 
 
-async def fetch_facts(client: RegistryClient, repository: str, digest: str) -> ImageFacts:
+async def fetch_image_facts(client: RegistryClient, repository: str, digest: str) -> ImageFacts:
     """Fetch the metadata of an image, or of the first Linux image in an index. Raises RegistryError."""
     manifest = await client.fetch_manifest(repository, digest)
     if inner := [each for each in manifest.manifests or () if each.platform and each.platform.get("os") == "linux"]:
         manifest = await client.fetch_manifest(repository, inner[0].digest)
     if manifest.config is None:
         raise RegistryError("has no Linux image with this name")
-    return read_configuration(await client.fetch_blob(repository, manifest.config, max_bytes=MAX_DOCUMENT_BYTES))
+    return parse_image_config(await client.fetch_blob(repository, manifest.config, max_bytes=MAX_DOCUMENT_BYTES))
 
 
-def read_configuration(content: bytes) -> ImageFacts:
+def parse_image_config(content: bytes) -> ImageFacts:
     """Parse an image's JSON configuration into `ImageFacts`. Raises RegistryError."""
     try:
-        process = msgspec.json.decode(content, type=_Config).config or _Process()
+        process = msgspec.json.decode(content, type=_Config).config or _RuntimeConfig()
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise RegistryError(f"sent no valid image configuration: {error}") from None
-    facts = parse_facts(process.volumes, process.exposed_ports, process.env)
+    facts = build_image_facts(process.volumes, process.exposed_ports, process.env)
     return msgspec.structs.replace(facts, entrypoint=tuple(process.entrypoint or ()), command=tuple(process.cmd or ()))

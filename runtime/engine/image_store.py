@@ -29,13 +29,13 @@ def find_image_root(
     if info.has_containerd_store:
         # Docker writes the settings of a containerd that it starts itself beside the socket.
         own_config = Path(info.containerd_socket or _OWN_SOCKET).parent / "containerd.toml"
-        root = _read_root(own_config) or _read_root(config) or default
+        root = _read_containerd_root(own_config) or _read_containerd_root(config) or default
         if root.is_dir():
             return root
     return Path(info.data_root) if info.data_root else None
 
 
-def _read_root(config: Path) -> Path | None:
+def _read_containerd_root(config: Path) -> Path | None:
     try:
         root = tomllib.loads(config.read_text()).get("root")
     except (OSError, ValueError):

@@ -33,7 +33,7 @@ async def open_registry(
     If `engine` lists the registry as insecure, any certificate is accepted, and plain HTTP is the fallback.
     """
     is_insecure = engine is not None and await _is_insecure(host, engine)
-    context = await anyio.to_thread.run_sync(_make_context, host, is_insecure)
+    context = await anyio.to_thread.run_sync(_make_ssl_context, host, is_insecure)
     username, password = (None, None) if login is None else (login.username, login.password)
     try:
         http = httpx2.AsyncClient(timeout=None, verify=context)
@@ -44,7 +44,7 @@ async def open_registry(
         yield RegistryClient(http, host, username, password, patience_s=0.0, is_plain=is_plain)
 
 
-def _make_context(host: str, is_insecure: bool) -> ssl.SSLContext:
+def _make_ssl_context(host: str, is_insecure: bool) -> ssl.SSLContext:
     context = make_client_context()
     if is_insecure:
         context.check_hostname = False
@@ -66,11 +66,11 @@ async def _is_insecure(host: str, engine: Engine) -> bool:
     Returns False if the engine or DNS does not respond, so that the certificate is verified.
     """
     with anyio.move_on_after(_ENGINE_TIMEOUT_S), suppress(EngineError, OSError, ValueError, httpx2.InvalidURL):
-        return await _is_listed(host, await engine.info())
+        return await _is_listed_as_insecure(host, await engine.info())
     return False
 
 
-async def _is_listed(host: str, info: EngineInfo) -> bool:
+async def _is_listed_as_insecure(host: str, info: EngineInfo) -> bool:
     if host in info.secure_by_registry:
         return not info.secure_by_registry[host]
     if not (networks := [ipaddress.ip_network(each, strict=False) for each in info.insecure_networks]):

@@ -161,7 +161,7 @@ class RegistryClient:
 
         Docker Hub does not count this request as a pull.
         """
-        answer = await self._request("HEAD", repository, self._locate_manifest(repository, reference))
+        answer = await self._request("HEAD", repository, self._build_manifest_url(repository, reference))
         digest: str = answer.response.headers.get("Docker-Content-Digest", "")
         if _DIGEST.fullmatch(reference):
             return reference if digest == reference else None
@@ -169,7 +169,7 @@ class RegistryClient:
 
     async def fetch_manifest(self, repository: str, reference: str) -> Manifest:
         """Fetch the manifest for a tag or digest, and verify it against the requested or reported digest."""
-        answer = await self._request("GET", repository, self._locate_manifest(repository, reference))
+        answer = await self._request("GET", repository, self._build_manifest_url(repository, reference))
         digest = reference if _DIGEST.fullmatch(reference) else answer.response.headers.get("Docker-Content-Digest", "")
         if _DIGEST.fullmatch(digest):
             await _check_digest(answer.body, digest)
@@ -181,21 +181,21 @@ class RegistryClient:
             raise RegistryError(f"sent a manifest with the invalid digest {blob.digest[:200]!r}")
         if blob.size > max_bytes:
             raise RegistryError(f"has {blob.size} bytes in {blob.digest}; expected {max_bytes >> 20} MiB at most")
-        url = self._locate(repository, f"blobs/{blob.digest}")
+        url = self._build_url(repository, f"blobs/{blob.digest}")
         answer = await self._request("GET", repository, url, max_bytes=max_bytes, is_blob=True)
         await _check_digest(answer.body, blob.digest)
         return answer.body
 
-    async def copy_blob(self, repository: str, blob: Descriptor, write: _Write) -> None:
+    async def stream_blob(self, repository: str, blob: Descriptor, write: _Write) -> None:
         """Stream a blob of any size to `write`. The caller must verify its digest."""
         if not _DIGEST.fullmatch(blob.digest):
             raise RegistryError(f"sent a manifest with the invalid digest {blob.digest[:200]!r}")
-        url, max_bytes = self._locate(repository, f"blobs/{blob.digest}"), max(blob.size, MAX_DOCUMENT_BYTES)
+        url, max_bytes = self._build_url(repository, f"blobs/{blob.digest}"), max(blob.size, MAX_DOCUMENT_BYTES)
         await self._request("GET", repository, url, max_bytes=max_bytes, is_blob=True, write=write)
 
     async def list_tags(self, repository: str) -> list[str]:
         """Return all tags of a repository, following pagination. Credentials may allow pulling but not listing."""
-        url, size = self._locate(repository, "tags/list"), 0
+        url, size = self._build_url(repository, "tags/list"), 0
         tags: list[str] = []
         seen = {url}
         while True:
@@ -203,22 +203,22 @@ class RegistryClient:
             tags += _decode(answer.body, _Tags, "list of tags").tags or ()
             if (link := answer.response.links.get("next")) is None:
                 return tags
-            url, size = _join(answer.response.url, link["url"]), size + len(answer.body)
+            url, size = _resolve_url(answer.response.url, link["url"]), size + len(answer.body)
             if _format_origin(url) not in (_format_origin(self._url), _format_origin(answer.response.url)):
                 raise RegistryError(f"has the next page of tags at {_format_origin(url)}; expected the same host")
             if url in seen or size > MAX_DOCUMENT_BYTES:
                 raise RegistryError("sent a list of tags that does not end")
             seen.add(url)
 
-    def _locate(self, repository: str, path: str) -> httpx2.URL:
+    def _build_url(self, repository: str, path: str) -> httpx2.URL:
         if not _REPOSITORY.fullmatch(repository):
             raise RegistryError(f"cannot have {repository!r}: expected a name of letters, digits and . _ - /")
-        return _join(self._url, f"{repository}/{path}")
+        return _resolve_url(self._url, f"{repository}/{path}")
 
-    def _locate_manifest(self, repository: str, reference: str) -> httpx2.URL:
+    def _build_manifest_url(self, repository: str, reference: str) -> httpx2.URL:
         if not (_TAG.fullmatch(reference) or _DIGEST.fullmatch(reference)):
             raise RegistryError(f"cannot have {reference!r}: expected a tag, or sha256: and 64 hexadecimal digits")
-        return self._locate(repository, f"manifests/{reference}")
+        return self._build_url(repository, f"manifests/{reference}")
 
     async def _request(
         self,
@@ -236,7 +236,7 @@ class RegistryClient:
         def build(place: httpx2.URL) -> httpx2.Request:
             headers = {} if is_list or is_blob else {"Accept": _ACCEPT}
             challenge = self._challenges.get((_format_origin(place), repository, is_list))
-            if challenge is not None and (grant := self._find_grant(place, challenge)) is not None:
+            if challenge is not None and (grant := self._find_cached_authorization(place, challenge)) is not None:
                 headers["Authorization"] = grant.authorization
             return self._http.build_request(method, place, headers=headers)
 
@@ -254,17 +254,17 @@ class RegistryClient:
             if key in granted:
                 break
             self._challenges[_format_origin(url), repository, is_list] = challenge
-            known = self._find_grant(url, challenge)
+            known = self._find_cached_authorization(url, challenge)
             if known is None or known.authorization == response.request.headers.get("Authorization"):
                 if not challenge.realm and self._find_login(url) is None:
                     break
                 self._grants[key] = await self._log_in(url, challenge)
                 granted.add(key)
         if not response.is_success:
-            raise self._explain(answer, url)
+            raise self._make_request_error(answer, url)
         return answer
 
-    def _find_grant(self, url: httpx2.URL, challenge: Challenge) -> _CachedAuthorization | None:
+    def _find_cached_authorization(self, url: httpx2.URL, challenge: Challenge) -> _CachedAuthorization | None:
         grant = self._grants.get((_format_origin(url), challenge))
         return grant if grant is not None and anyio.current_time() < grant.until_s else None
 
@@ -278,7 +278,7 @@ class RegistryClient:
         if not challenge.realm:
             assert login is not None
             return _CachedAuthorization(basic_authorization(*login), math.inf)
-        realm = _join(url, challenge.realm)
+        realm = _resolve_url(url, challenge.realm)
         is_local = _is_loopback(realm) and _is_loopback(url)
         if realm.scheme != "https" and not is_local and not (self._is_plain and realm.host == self._url.host):
             raise RegistryError(f"is not safe: its credentials would go to {_format_origin(realm)} in plain text")
@@ -297,7 +297,7 @@ class RegistryClient:
         if answer.response.status_code == 404:
             raise RegistryError(f"names the token server {_format_origin(realm)}, which responded with 404")
         if not answer.response.is_success:
-            raise self._explain(answer, url)
+            raise self._make_request_error(answer, url)
         document = _decode(answer.body, _Token, "token")
         token = document.token or document.access_token or ""
         if not re.fullmatch(r"[!-~]+", token):
@@ -323,7 +323,7 @@ class RegistryClient:
             answer = await self._send(build(url), max_bytes, write)
             response = answer.response
             if response.has_redirect_location:
-                before, url, redirects = url, _join(url, response.headers["Location"]), redirects + 1
+                before, url, redirects = url, _resolve_url(url, response.headers["Location"]), redirects + 1
                 if redirects > _MAX_REDIRECTS:
                     raise RegistryError(f"redirects more than {_MAX_REDIRECTS} times")
                 if (before.scheme, url.scheme) == ("https", "http") and not may_downgrade:
@@ -362,9 +362,9 @@ class RegistryClient:
             raise RegistryError(f"cannot be reached{where}: {describe_error(error)}") from None
         return _BufferedResponse(response, await _run_in_thread_if_large(size, lambda: b"".join(pieces)))
 
-    def _explain(self, answer: _BufferedResponse, url: httpx2.URL) -> RegistryError:
+    def _make_request_error(self, answer: _BufferedResponse, url: httpx2.URL) -> RegistryError:
         """Return the error for a failed request to `url`, or to its token server."""
-        status, message = answer.response.status_code, _read_message(answer.body)
+        status, message = answer.response.status_code, _parse_error_message(answer.body)
         if self._login is not None and self._login[1]:
             message = message.replace(self._login[1], "<hidden>")
         said = f"({status}): {message[:300]}" if message else f"({status})"
@@ -398,7 +398,7 @@ def _is_loopback(url: httpx2.URL) -> bool:
         return url.raw_host == b"localhost"
 
 
-def _join(base: httpx2.URL, link: str) -> httpx2.URL:
+def _resolve_url(base: httpx2.URL, link: str) -> httpx2.URL:
     try:
         url = base.join(link)
         if url.scheme in ("http", "https") and url.host:
@@ -416,7 +416,7 @@ def _decode(body: bytes, kind: type[T], name: str) -> T:
         raise RegistryError(f"sent no valid {name}: {error}") from None
 
 
-def _read_message(body: bytes) -> str:
+def _parse_error_message(body: bytes) -> str:
     """Extract the error message from a response body as one printable line, or "" if the format is unknown."""
     try:
         failure = _decode(body, _ErrorBody, "error")

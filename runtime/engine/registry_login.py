@@ -93,14 +93,14 @@ def find_longest_prefix(image: str, places: Iterable[str]) -> str | None:
     return max((place for place in places if f"{name}/".startswith(f"{place}/")), key=len, default=None)
 
 
-def host_of(image: str) -> str:
+def get_registry_host(image: str) -> str:
     """Return the host of the image's registry."""
     return repository(image).partition("/")[0]
 
 
 def refusal(image: str, namespace: str, login: RegistryLogin | None, reason: str) -> str:
     """Return the error message for a registry that denies access to `image` with the credentials `login`."""
-    host = host_of(image)
+    host = get_registry_host(image)
     if login is not None:
         return f"no access to {image}: registry {host} rejects the credentials of {login.source}: {reason}"
     command = f"hivemind registry login {host} -n {namespace}"

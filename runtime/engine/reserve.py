@@ -23,7 +23,7 @@ import anyio.to_thread
 import structlog
 from msgspec import Struct
 
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from runtime.engine.cgroups import CONTROLLERS, Cgroups, Controller
 
 log = structlog.get_logger()
@@ -72,7 +72,7 @@ class CgroupPlacement(Struct, frozen=True):
         return SLICE if self.uses_systemd else GROUP
 
 
-class Limits(Struct, frozen=True):
+class CombinedLimits(Struct, frozen=True):
     """The combined limits of all containers. `problems` says why any part of the reserve is not in effect."""
 
     amounts: Mapping[Controller, int] = {}
@@ -84,7 +84,7 @@ class Limits(Struct, frozen=True):
         return self.amounts["pids"] // 2 if "pids" in self.amounts else None
 
     def __str__(self) -> str:
-        return " and ".join(_amount_text(controller, amount) for controller, amount in self.amounts.items())
+        return " and ".join(_format_amount(controller, amount) for controller, amount in self.amounts.items())
 
 
 def default_reserve(controller: Controller, capacity: int) -> int:
@@ -98,13 +98,13 @@ def default_reserve(controller: Controller, capacity: int) -> int:
     )
 
 
-def plan_limits(settings: ReserveSettings, placement: CgroupPlacement, cgroups: Cgroups) -> Limits:
+def plan_limits(settings: ReserveSettings, placement: CgroupPlacement, cgroups: Cgroups) -> CombinedLimits:
     """Compute the desired combined limits for this machine, without applying them."""
     wanted: dict[Controller, Amount] = {"memory": settings.memory, "pids": settings.pids}
     if set(wanted.values()) == {"off"}:
-        return Limits()
+        return CombinedLimits()
     if obstacle := placement.obstacle or cgroups.obstacle:
-        return Limits(problems=(obstacle,))
+        return CombinedLimits(problems=(obstacle,))
     amounts, problems = dict[Controller, int](), []
     for controller, amount in wanted.items():
         if amount == "off":
@@ -120,11 +120,11 @@ def plan_limits(settings: ReserveSettings, placement: CgroupPlacement, cgroups: 
         left = capacity - (default_reserve(controller, capacity) if amount == "auto" else amount)
         if left < _MIN_FOR_CONTAINERS[controller]:
             left = capacity - default_reserve(controller, capacity)
-            has = _amount_text(controller, capacity)
+            has = _format_amount(controller, capacity)
             problems.append(f"reserved_{controller} leaves containers too little of {has}, so the default applies")
         # The kernel counts whole pages.
         amounts[controller] = left - left % mmap.PAGESIZE if controller == "memory" else left
-    return Limits(amounts, tuple(problems))
+    return CombinedLimits(amounts, tuple(problems))
 
 
 def run_systemctl(arguments: Sequence[str]) -> None:
@@ -156,10 +156,10 @@ class Reserve:
         self._settings = settings
         self._systemctl = systemctl
         self._lock = anyio.Lock()
-        self._last: tuple[CgroupPlacement, Limits] | None = None
+        self._last: tuple[CgroupPlacement, CombinedLimits] | None = None
         self._retry_at_s = 0.0
 
-    async def ensure(self, placement: CgroupPlacement) -> Limits:
+    async def ensure(self, placement: CgroupPlacement) -> CombinedLimits:
         """Apply the parent cgroup's limits, and return the limits that the kernel then reports.
 
         Problems are logged, never raised. Call this before every container start, because anyone may remove an empty
@@ -178,13 +178,13 @@ class Reserve:
                 log.warning("reserve_not_kept", reason=problem)
         return limits
 
-    async def recall(self, placement: CgroupPlacement) -> Limits:
+    async def get_cached_limits(self, placement: CgroupPlacement) -> CombinedLimits:
         """Return the cached result of `ensure`, or call `ensure` again if that result had problems."""
         if self._last and self._last[0] == placement and not self._last[1].problems:
             return self._last[1]
         return await self.ensure(placement)
 
-    def _apply(self, placement: CgroupPlacement) -> Limits:
+    def _apply(self, placement: CgroupPlacement) -> CombinedLimits:
         plan, group = plan_limits(self._settings, placement, self.cgroups), placement.group
         if not plan.amounts and (placement.obstacle or self.cgroups.obstacle):
             return plan
@@ -204,7 +204,7 @@ class Reserve:
                 shown = self.cgroups.read_limit(controller, group)
             if wanted is not None and shown is not None:
                 amounts[controller] = shown
-        return Limits(amounts, tuple(problems))
+        return CombinedLimits(amounts, tuple(problems))
 
     def _detach_from_shutdown(self) -> None:
         """Install the drop-in that keeps systemd from stopping the slice early at shutdown. Raises OSError."""
@@ -223,7 +223,7 @@ class Reserve:
         group = placement.group
         if controller == "memory" and limit is not None and (used := self.cgroups.memory_bytes(group)) > limit:
             # The kernel would kill containers until they fit.
-            raise OSError(f"the containers use {size_text(used)}, which is more than {size_text(limit)}")
+            raise OSError(f"the containers use {format_size(used)}, which is more than {format_size(limit)}")
         if placement.uses_systemd:
             value = "infinity" if limit is None else limit
             self._systemctl(["set-property", "--runtime", group, f"{_PROPERTIES[controller]}={value}"])
@@ -235,5 +235,5 @@ class Reserve:
             raise OSError(f"the kernel shows {shown or 'no limit'} instead of {limit or 'none'}")
 
 
-def _amount_text(controller: Controller, amount: int) -> str:
+def _format_amount(controller: Controller, amount: int) -> str:
     return f"{amount >> 20} MiB of memory" if controller == "memory" else f"{amount} processes"

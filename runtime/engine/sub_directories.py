@@ -30,7 +30,7 @@ def make_sub_directory(root: Path, path: str) -> None:
             is_new = _make(part, folder)
             if number == len(parts) and stat.S_ISREG(os.lstat(part, dir_fd=folder).st_mode):
                 return
-            inner = _enter(part, folder, path)
+            inner = _open_directory_nofollow(part, folder, path)
             os.close(folder)
             folder = inner
             if is_new:
@@ -49,7 +49,7 @@ def _make(name: str, folder: int) -> bool:
     return True
 
 
-def _enter(name: str, folder: int, path: str) -> int:
+def _open_directory_nofollow(name: str, folder: int, path: str) -> int:
     try:
         return os.open(name, _FOLDER, dir_fd=folder)
     except OSError as error:

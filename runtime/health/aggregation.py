@@ -52,19 +52,19 @@ class Verdict(Struct, frozen=True):
         return self.check in ("startup_check", POST_START) if self.check else self.health is Health.STARTING
 
 
-def blame_check(health: Health, check: str, message: str) -> Verdict:
+def make_check_verdict(health: Health, check: str, message: str) -> Verdict:
     """Return a verdict that names `check` as the cause of `health`."""
     return Verdict(health, message, (TaskFinding(FindingKind.PENDING_CHECK, check=check),))
 
 
-def first_verdict(checks: Checks | None) -> Verdict:
+def make_initial_verdict(checks: Checks | None) -> Verdict:
     """Return the initial verdict for a container that has just started. Without checks, it is healthy at once."""
     if checks is None or checks.post_start is None:
         return Verdict(Health.HEALTHY if checks is None else Health.STARTING)
-    return blame_check(Health.STARTING, POST_START, f"{POST_START} is running")
+    return make_check_verdict(Health.STARTING, POST_START, f"{POST_START} is running")
 
 
-def adopt_verdict(status: TaskStatus) -> Verdict:
+def restore_verdict_from_status(status: TaskStatus) -> Verdict:
     """Recover the checks' verdict from a running task's stored status.
 
     The status message is kept only if it is about a check, since it can also be about something else.
@@ -73,7 +73,7 @@ def adopt_verdict(status: TaskStatus) -> Verdict:
     return Verdict(status.health) if finding is None else Verdict(status.health, status.message, (finding,))
 
 
-def _shorten(message: str) -> str:
+def _keep_last_output_line(message: str) -> str:
     """Keep only the last line of a check command's output, because verdicts are shown in tables and progress lines.
 
     curl, for example, prints a progress meter before its error. The history has the whole output.
@@ -109,12 +109,12 @@ class HealthAggregator:
         own = Health.HEALTHY if since.health is Health.UNREADY and since.check != "health_check" else since.health
         # Nothing is known about the readiness of an unhealthy container.
         ready = {Health.UNREADY: Health.UNHEALTHY, Health.UNHEALTHY: Health.STARTING}.get(since.health, since.health)
-        self._track("startup_check", _with_min_start_period(checks.startup, float("inf")), Health.STARTING, now_s)
-        self._track("health_check", checks.health, own, now_s)
-        self._track("readiness_check", _with_min_start_period(checks.readiness, READY_WITHIN_S), ready, now_s)
-        self._culprit = self._combined()[1]
+        self._add_tracker("startup_check", _with_min_start_period(checks.startup, float("inf")), Health.STARTING, now_s)
+        self._add_tracker("health_check", checks.health, own, now_s)
+        self._add_tracker("readiness_check", _with_min_start_period(checks.readiness, READY_WITHIN_S), ready, now_s)
+        self._culprit = self._combine_health()[1]
 
-    def _track(self, name: CheckName, plan: ProbePlan | None, health: Health, now_s: float) -> None:
+    def _add_tracker(self, name: CheckName, plan: ProbePlan | None, health: Health, now_s: float) -> None:
         if plan is not None:
             self._trackers[name] = HealthTracker(plan.rules, started_at_s=now_s, health=health)
 
@@ -150,7 +150,9 @@ class HealthAggregator:
     def record_post_start(self, problem: str, now_s: float) -> Verdict:
         """Apply the result of `post_start`; `problem` is "" if it has succeeded."""
         if problem:
-            return self._record_verdict(blame_check(Health.UNHEALTHY, POST_START, f"{POST_START}: {problem}"), now_s)
+            return self._record_verdict(
+                make_check_verdict(Health.UNHEALTHY, POST_START, f"{POST_START}: {problem}"), now_s
+            )
         self.awaits_post_start, self._has_waited = False, True
         return self._record_verdict(Verdict(Health.STARTING if self.due else Health.HEALTHY), now_s)
 
@@ -163,8 +165,8 @@ class HealthAggregator:
             self._awaits_startup, self._has_waited = False, True
         self._startup_failed = self._awaits_startup and self._has_startup_timed_out(now_s)
         message = f"{name}: {problem}" if problem and self._is_named else problem
-        self._messages[name] = _shorten(message)
-        health, culprit = self._combined()
+        self._messages[name] = _keep_last_output_line(message)
+        health, culprit = self._combine_health()
         verdict = self.verdict
         if (
             health is not verdict.health
@@ -176,21 +178,21 @@ class HealthAggregator:
             if reason and health in (Health.STARTING, Health.UNREADY) and not self._is_named:
                 # A bare "exit code 1" would read as a crash of the container.
                 reason = f"its health check has not passed yet: {reason}"
-            verdict = blame_check(health, culprit, reason) if culprit and reason else Verdict(health)
+            verdict = make_check_verdict(health, culprit, reason) if culprit and reason else Verdict(health)
         return self._record_verdict(verdict, now_s, message)
 
-    def _combined(self) -> tuple[Health, CheckName | None]:
+    def _combine_health(self) -> tuple[Health, CheckName | None]:
         """Return the container's overall health, and the name of the check whose failures caused it, if any."""
         if self._startup_failed:
             return Health.UNHEALTHY, "startup_check"
         if self._awaits_startup:
-            return self._health_by("startup_check")
+            return self._evaluate_check("startup_check")
         own, ready = self._trackers.get("health_check"), self._trackers.get("readiness_check")
         if ready is None or (own is not None and own.health is Health.UNHEALTHY):
-            return (Health.HEALTHY, None) if own is None else self._health_by("health_check")
+            return (Health.HEALTHY, None) if own is None else self._evaluate_check("health_check")
         if ready.health is Health.HEALTHY and own is not None and own.health is Health.DEGRADED:
-            return self._health_by("health_check")
-        return self._health_by("readiness_check")
+            return self._evaluate_check("health_check")
+        return self._evaluate_check("readiness_check")
 
     def _has_startup_timed_out(self, now_s: float) -> bool:
         """Return whether the startup check has used up both its allowed failures and its allowed time.
@@ -202,7 +204,7 @@ class HealthAggregator:
         late_s = rules.start_period_s + rules.interval_s * (rules.unhealthy_threshold - 1)
         return self._failures["startup_check"] >= rules.unhealthy_threshold and now_s - self._started_at_s >= late_s
 
-    def _health_by(self, name: CheckName) -> tuple[Health, CheckName | None]:
+    def _evaluate_check(self, name: CheckName) -> tuple[Health, CheckName | None]:
         health = self._trackers[name].health
         if health is Health.STARTING:
             is_long = self._is_named or self.plan(name).rules.awaits_first_pass
@@ -252,7 +254,7 @@ _MIN_REPORTED_FAILURES = 2
 """The first failure count that is reported. Many servers refuse the first probe, because they are not listening yet."""
 
 
-def await_first_pass(plan: ProbePlan) -> ProbePlan:
+def defer_restart_until_first_pass(plan: ProbePlan) -> ProbePlan:
     """Adjust a stateful container's health check so that it causes no restart before its first pass.
 
     The start may be a crash recovery of any length, which a restart would begin again. So until the check passes, the

@@ -17,11 +17,11 @@ _CODES = {"5": "the server does not know the service", "12": "the server has no 
 def request(service: str) -> bytes:
     """Encode a HealthCheckRequest for `service` as a gRPC request body."""
     name = service.encode()
-    message = b"\x0a" + _varint(len(name)) + name if name else b""
+    message = b"\x0a" + _encode_varint(len(name)) + name if name else b""
     return b"\0" + len(message).to_bytes(4, "big") + message
 
 
-def _varint(number: int) -> bytes:
+def _encode_varint(number: int) -> bytes:
     pieces = bytearray()
     while number > 0x7F:
         pieces.append(number & 0x7F | 0x80)
@@ -29,7 +29,7 @@ def _varint(number: int) -> bytes:
     return bytes([*pieces, number])
 
 
-def problem(http_status: int, headers: Mapping[str, str], body: bytes) -> str:
+def explain_not_serving(http_status: int, headers: Mapping[str, str], body: bytes) -> str:
     """Return why a health check response is not SERVING, or "" if it is.
 
     An error response has no body, and its code is in the headers.

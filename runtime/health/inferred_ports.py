@@ -14,12 +14,12 @@ from typing import Literal
 from msgspec import Struct
 
 from consensus.model.findings import FindingKind, TaskFinding
-from consensus.model.published_port import number_ranges
+from consensus.model.published_port import group_into_ranges
 from consensus.model.task import Health
 from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ImageRef
 from runtime.health.aggregation import Verdict
-from runtime.health.port_verdict import describe_closed
+from runtime.health.port_verdict import describe_closed_ports
 
 POSTGRES_PORT = 5432
 FIRST_EPHEMERAL_PORT = 32768
@@ -39,7 +39,7 @@ _SHELLS = ("sh", "ash", "bash", "dash")
 _PREFIXES = ("exec", "docker-entrypoint.sh")
 
 
-class Listening(Struct, frozen=True):
+class ListenerPollResult(Struct, frozen=True):
     """The result of one poll of a container's listening sockets.
 
     Attributes:
@@ -71,7 +71,7 @@ class PortWait(Struct, frozen=True, kw_only=True):
     alternatives: frozenset[int] = frozenset()
     is_postgres: bool = False
 
-    def is_listening(self, seen: frozenset[int], unchanged_s: float) -> bool:
+    def has_opened_all_ports(self, seen: frozenset[int], unchanged_s: float) -> bool:
         """Return whether the open ports `seen`, unchanged for `unchanged_s`, are all that the container will open."""
         missing, others = self.ports - seen, seen - self.ports
         if not seen:
@@ -95,14 +95,14 @@ class PortWait(Struct, frozen=True, kw_only=True):
         `is_rejecting` means that PostgreSQL listens but is still starting.
         """
         closed = self.list_postgres_ports(seen) if is_rejecting else self.ports - seen
-        reason = describe_closed(self.replica, closed, is_late=False)
+        reason = describe_closed_ports(self.replica, closed, is_late=False)
         if is_rejecting:
             reason = f"PostgreSQL in {self.replica} does not accept connections yet"
-        finding = TaskFinding(FindingKind.INFERRED_PORT, tuple(number_ranges(closed)))
+        finding = TaskFinding(FindingKind.INFERRED_PORT, tuple(group_into_ranges(closed)))
         return Verdict(Health.STARTING, f"{reason}; waiting up to {self.limit_s:.0f} s", (finding,))
 
 
-def plan_wait(
+def plan_port_wait(
     expected: ExpectedPorts, image_ports: frozenset[int], *, has_check: bool, has_awaited: bool
 ) -> PortWait | None:
     """Decide which ports a newly started container must open. Returns None if there is nothing to wait for.

@@ -9,7 +9,7 @@ import trio
 from runtime.engine.base import ContainerState
 from runtime.health import postgres_ping, sockets
 from runtime.health.aggregation import Verdict
-from runtime.health.inferred_ports import Listening, PortWait
+from runtime.health.inferred_ports import ListenerPollResult, PortWait
 
 _MAX_PAUSE_S = 15.0
 _WAITING, _SILENT, _LISTENING = (0.1, 0.04), (0.25, 0.1), (1.0, 0.25)
@@ -21,7 +21,7 @@ _MAX_PORTS = 16
 
 
 async def watch_listeners(
-    container: ContainerState, wait: PortWait | None, *, age_s: float, changed: Callable[[Listening], None]
+    container: ContainerState, wait: PortWait | None, *, age_s: float, changed: Callable[[ListenerPollResult], None]
 ) -> None:
     """Poll the container's sockets and call `changed` with each new result, until its ports have settled.
 
@@ -30,7 +30,7 @@ async def watch_listeners(
     began_at_s = trio.current_time()
     started_at_s = changed_at_s = began_at_s - max(0.0, age_s)
     container_ports = {port: container_port for container_port, port in container.port_map.items()}
-    told: Listening | None = None
+    told: ListenerPollResult | None = None
     ports: frozenset[int] = frozenset()
     blind_checks = 0
     while blind_checks < _MAX_BLIND_CHECKS:
@@ -45,7 +45,7 @@ async def watch_listeners(
             waiting = await _evaluate_wait(wait, container, ports, now_s - changed_at_s)
         if waiting is None:
             wait = None
-        result = Listening(None if found is None else bool(found), tuple(sorted(ports)[:_MAX_PORTS]), waiting)
+        result = ListenerPollResult(None if found is None else bool(found), tuple(sorted(ports)[:_MAX_PORTS]), waiting)
         if result != told:
             told = result
             changed(result)
@@ -59,7 +59,7 @@ async def _evaluate_wait(
     wait: PortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
 ) -> Verdict | None:
     """Return a verdict that explains what the container is still waiting for, or None if it is ready."""
-    if not wait.is_listening(ports, unchanged_s):
+    if not wait.has_opened_all_ports(ports, unchanged_s):
         return wait.describe(ports)
     for port in wait.list_postgres_ports(ports):
         if container.address and await postgres_ping.is_rejecting(

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction, status_ranges
+from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction, parse_status_ranges
 from consensus.model.quantity import duration_s
 from consensus.model.secret_references import REFERENCE
 from consensus.model.service import ServiceCheck
@@ -56,7 +56,7 @@ class GrpcTarget(Struct, frozen=True):
 Target = CommandTarget | TcpTarget | HttpTarget | GrpcTarget
 
 
-class Rules(Struct, frozen=True, kw_only=True):
+class ProbeRules(Struct, frozen=True, kw_only=True):
     """The timing and thresholds of one check.
 
     After a start, one pass makes a container healthy. After it was unhealthy, `healthy_threshold` passes are needed.
@@ -73,10 +73,10 @@ class Rules(Struct, frozen=True, kw_only=True):
 
 class ProbePlan(Struct, frozen=True):
     target: Target
-    rules: Rules
+    rules: ProbeRules
 
 
-class Action(Struct, frozen=True):
+class ResolvedAction(Struct, frozen=True):
     """A container's `post_start` or `pre_stop` lifecycle action."""
 
     target: CommandTarget | HttpTarget
@@ -89,14 +89,14 @@ class Checks(Struct, frozen=True, kw_only=True):
     `post_start` runs once after the start, then `startup` until its first pass, then `health` and `readiness`.
     """
 
-    post_start: Action | None = None
+    post_start: ResolvedAction | None = None
     startup: ProbePlan | None = None
     health: ProbePlan | None = None
     readiness: ProbePlan | None = None
 
 
-def image_check_plan(check: ImageHealthCheck, container: ContainerState) -> ProbePlan:
-    rules = Rules(
+def make_image_probe_plan(check: ImageHealthCheck, container: ContainerState) -> ProbePlan:
+    rules = ProbeRules(
         interval_s=check.interval_s,
         timeout_s=check.timeout_s,
         unhealthy_threshold=check.retries,
@@ -105,9 +105,9 @@ def image_check_plan(check: ImageHealthCheck, container: ContainerState) -> Prob
     return ProbePlan(CommandTarget(container.engine_id, check.command), rules)
 
 
-def check_plan(check: HealthCheck, container: ContainerState, port: int | None) -> ProbePlan:
+def make_probe_plan(check: HealthCheck, container: ContainerState, port: int | None) -> ProbePlan:
     """Return the probe plan of an enabled check. `port` is the default container port for probes that name none."""
-    rules = Rules(
+    rules = ProbeRules(
         interval_s=check.interval_s,
         timeout_s=check.timeout_s,
         unhealthy_threshold=check.retries,
@@ -120,22 +120,22 @@ def check_plan(check: HealthCheck, container: ContainerState, port: int | None) 
     if check.grpc is not None:
         where = _tcp(check.grpc.port or port, container)
         return ProbePlan(GrpcTarget(where.address, where.port, check.grpc.service), rules)
-    return ProbePlan(_command(container, check.command), rules)
+    return ProbePlan(_make_command_target(container, check.command), rules)
 
 
-def action(given: LifecycleAction, container: ContainerState, port: int | None, *, default_s: float) -> Action:
+def action(given: LifecycleAction, container: ContainerState, port: int | None, *, default_s: float) -> ResolvedAction:
     """Resolve a lifecycle action for a running container.
 
     `port` is the default container port for HTTP requests, and `default_s` is the default timeout.
     """
     timeout_s = default_s if given.timeout is None else duration_s(given.timeout)
     if given.http is not None:
-        return Action(_http(given.http, container, port), timeout_s)
-    return Action(_command(container, given.command), timeout_s)
+        return ResolvedAction(_http(given.http, container, port), timeout_s)
+    return ResolvedAction(_make_command_target(container, given.command), timeout_s)
 
 
-def service_check_plan(check: ServiceCheck, spec: AppSpec, container: ContainerState) -> ProbePlan:
-    rules = Rules(
+def make_service_probe_plan(check: ServiceCheck, spec: AppSpec, container: ContainerState) -> ProbePlan:
+    rules = ProbeRules(
         interval_s=duration_s(check.interval),
         timeout_s=duration_s(check.timeout),
         healthy_threshold=check.healthy_threshold,
@@ -146,7 +146,7 @@ def service_check_plan(check: ServiceCheck, spec: AppSpec, container: ContainerS
     target: Target
     match check.protocol:
         case "command":
-            target = _command(container, check.command)
+            target = _make_command_target(container, check.command)
         case "tcp":
             target = _tcp(port, container)
         case scheme:
@@ -155,7 +155,7 @@ def service_check_plan(check: ServiceCheck, spec: AppSpec, container: ContainerS
     return ProbePlan(target, rules)
 
 
-def _command(container: ContainerState, command: str | list[str] | None) -> CommandTarget:
+def _make_command_target(container: ContainerState, command: str | list[str] | None) -> CommandTarget:
     argv = command if isinstance(command, list) else ["/bin/sh", "-c", command or ""]
     return CommandTarget(container.engine_id, tuple(argv), _find_secrets_file(container, argv))
 
@@ -171,7 +171,7 @@ def _http(probe: HttpProbe, container: ContainerState, port: int | None) -> Http
         port=where.port,
         scheme=probe.scheme,
         path=probe.path,
-        statuses=tuple(status_ranges(probe.status)),
+        statuses=tuple(parse_status_ranges(probe.status)),
         headers=probe.headers,
         secrets_file=_find_secrets_file(container, [probe.path, *probe.headers.values()]),
     )

@@ -10,7 +10,7 @@ import trio
 from runtime.engine.base import ContainerState
 from runtime.health import sockets
 from runtime.health.aggregation import Verdict
-from runtime.health.port_verdict import LISTENS, PortEvaluator, PortTarget, SocketSnapshot
+from runtime.health.port_verdict import PORTS_OPEN_VERDICT, PortEvaluator, PortTarget, SocketSnapshot
 
 _PORTS_AT_ONCE = 16
 _CONNECT_TIMEOUT_S = 1.0
@@ -24,7 +24,7 @@ _UNREACHABLE_FOR_S = 3.0
 async def check_ports(
     target: PortTarget, container: ContainerState, *, serves: bool, age_s: float, changed: Callable[[Verdict], None]
 ) -> None:
-    """Probe the ports and call `changed` with each new verdict, until the final healthy verdict `LISTENS`.
+    """Probe the ports and call `changed` with each new verdict, until the final healthy verdict `PORTS_OPEN_VERDICT`.
 
     `serves` says whether the container already receives requests, and `age_s` is how long it has been running.
     """
@@ -52,7 +52,7 @@ async def check_ports(
         if not judge.closed:
             break
         await trio.sleep(min(_MAX_PAUSE_S, max(_MIN_PAUSE_S, _PAUSE_SHARE * (now_s - began_at_s))))
-    changed(LISTENS)
+    changed(PORTS_OPEN_VERDICT)
 
 
 async def _inspect_sockets(container: ContainerState) -> SocketSnapshot | None:

@@ -17,7 +17,7 @@ from ipaddress import IPv4Address, IPv6Address
 from msgspec import Struct
 
 from consensus.model.findings import FindingKind, TaskFinding
-from consensus.model.published_port import number_ranges
+from consensus.model.published_port import group_into_ranges
 from consensus.model.task import Health
 from consensus.queries.apps.awaited_ports import AwaitedPorts
 from runtime.health.aggregation import READY_WITHIN_S, Verdict
@@ -28,10 +28,10 @@ _SILENT_AFTER_S = 10.0
 _IDLE_WINDOW_S = 5.0
 _IDLE_CORES = 0.05
 _MAX_LISTED = 8
-LISTENS = Verdict(Health.HEALTHY)
+PORTS_OPEN_VERDICT = Verdict(Health.HEALTHY)
 
 
-class Listener(Struct, frozen=True):
+class ListeningSocket(Struct, frozen=True):
     """A TCP socket that listens, or a bound UDP socket."""
 
     protocol: str
@@ -42,7 +42,7 @@ class Listener(Struct, frozen=True):
 class SocketSnapshot(Struct, frozen=True):
     """A snapshot of a container's listening sockets and of the total CPU time of its processes."""
 
-    listeners: frozenset[Listener]
+    listeners: frozenset[ListeningSocket]
     cpu_s: float
 
 
@@ -57,22 +57,24 @@ class PortTarget(Struct, frozen=True):
     port_map: Mapping[int, int]
 
 
-def await_first_probe(ports: AwaitedPorts) -> Verdict:
+def make_unprobed_verdict(ports: AwaitedPorts) -> Verdict:
     """Return the initial verdict for a container whose ports have not been probed yet."""
-    message = describe_closed(ports.replica, ports.tcp, is_late=False)
-    return Verdict(Health.STARTING, message, (TaskFinding(FindingKind.CLOSED_PORT, tuple(number_ranges(ports.tcp))),))
+    message = describe_closed_ports(ports.replica, ports.tcp, is_late=False)
+    return Verdict(
+        Health.STARTING, message, (TaskFinding(FindingKind.CLOSED_PORT, tuple(group_into_ranges(ports.tcp))),)
+    )
 
 
-def describe_closed(replica: str, ports: Iterable[int], *, is_late: bool) -> str:
+def describe_closed_ports(replica: str, ports: Iterable[int], *, is_late: bool) -> str:
     """Return the message that nothing listens on `ports`.
 
     `is_late` means that the container's time to start is over. Below feature level 5, older nodes parse these messages.
     """
-    ranges = [str(first) if first == last else f"{first}-{last}" for first, last in number_ranges(ports)]
-    return f"nothing listens on {_join(ranges)} in {replica}{'' if is_late else ' yet'}"
+    ranges = [str(first) if first == last else f"{first}-{last}" for first, last in group_into_ranges(ports)]
+    return f"nothing listens on {_join_truncated(ranges)} in {replica}{'' if is_late else ' yet'}"
 
 
-def _join(words: Sequence[str]) -> str:
+def _join_truncated(words: Sequence[str]) -> str:
     more = f" and {len(words) - _MAX_LISTED} more" if len(words) > _MAX_LISTED else ""
     return ", ".join(words[:_MAX_LISTED]) + more
 
@@ -107,15 +109,17 @@ class PortEvaluator:
             self.closed.clear()
 
     def record_socket_snapshot(self, sighting: SocketSnapshot, now_s: float) -> None:
-        reached = [each for each in sighting.listeners if self._is_reached(each)]
-        self.record_open(port for each in reached if each.protocol == "tcp" for port in self._find_declared(each))
-        if any(each.protocol == "udp" and self._target.ports.udp & self._find_declared(each) for each in reached):
+        reached = [each for each in sighting.listeners if self._is_reachable(each)]
+        self.record_open(port for each in reached if each.protocol == "tcp" for port in self._find_container_port(each))
+        if any(each.protocol == "udp" and self._target.ports.udp & self._find_container_port(each) for each in reached):
             self.closed.clear()
         tcp = sorted((each for each in sighting.listeners if each.protocol == "tcp"), key=lambda each: each.port)
         reached_ports = {each.port for each in reached if each.protocol == "tcp"}
         # A server on both loopback addresses is named once.
         by_port = {each.port: each for each in sorted(tcp, key=lambda each: (each.port, -each.address.version))}
-        others = tuple(self._describe(each, is_reached=port in reached_ports) for port, each in by_port.items())
+        others = tuple(
+            self._describe_listener(each, is_reached=port in reached_ports) for port, each in by_port.items()
+        )
         if others != self._others:
             self._others, self._others_since_s = others, now_s
             self._listening = tuple(self._container_ports.get(port, port) for port in by_port)[:_MAX_LISTED]
@@ -125,41 +129,41 @@ class PortEvaluator:
 
     def judge(self, now_s: float) -> Verdict:
         if not self.closed:
-            return LISTENS
+            return PORTS_OPEN_VERDICT
         is_settled = bool(self._others) and now_s - self._others_since_s >= SETTLED_AFTER_S and self._is_idle
         is_late = self._has_started or is_settled or now_s - self._began_at_s >= READY_WITHIN_S
         self._has_started = is_late
         if self._serves and not is_late:
-            return LISTENS
+            return PORTS_OPEN_VERDICT
         health = Health.DEGRADED if self._serves else Health.UNREADY if is_late else Health.STARTING
         kind, message = (
             FindingKind.CLOSED_PORT,
-            describe_closed(self._target.ports.replica, self.closed, is_late=is_late),
+            describe_closed_ports(self._target.ports.replica, self.closed, is_late=is_late),
         )
         if self._others:
             kind = FindingKind.WRONG_PORT if is_late else FindingKind.SLOW_START
-            message += f"; it listens on {_join(self._others)}"
+            message += f"; it listens on {_join_truncated(self._others)}"
         elif now_s - self._began_at_s >= _SILENT_AFTER_S:
             kind = FindingKind.CLOSED_PORT if is_late else FindingKind.SLOW_START
             message += "; it listens on no TCP port" if self._cpu else "; its other ports cannot be seen"
-        return Verdict(health, message, (TaskFinding(kind, tuple(number_ranges(self.closed)), self._listening),))
+        return Verdict(health, message, (TaskFinding(kind, tuple(group_into_ranges(self.closed)), self._listening),))
 
     @property
     def _is_idle(self) -> bool:
         (first_at_s, first_cpu_s), (last_at_s, last_cpu_s) = self._cpu[0], self._cpu[-1]
         return abs(last_cpu_s - first_cpu_s) <= _IDLE_CORES * (last_at_s - first_at_s)
 
-    def _is_reached(self, listener: Listener) -> bool:
+    def _is_reachable(self, listener: ListeningSocket) -> bool:
         return listener.address.is_unspecified or str(listener.address) == self._target.address
 
-    def _find_declared(self, listener: Listener) -> set[int]:
+    def _find_container_port(self, listener: ListeningSocket) -> set[int]:
         """Return the container port that a socket serves, if any. The embedded engine maps it to another number."""
         port = self._container_ports.get(listener.port)
         return {port} if port is not None else set() if listener.port in self._target.port_map else {listener.port}
 
-    def _describe(self, listener: Listener, *, is_reached: bool) -> str:
+    def _describe_listener(self, listener: ListeningSocket, *, is_reached: bool) -> str:
         port = self._container_ports.get(listener.port, listener.port)
-        if not self._find_declared(listener):
+        if not self._find_container_port(listener):
             return f"{port} of the node instead of $HIVEMIND_PORT_{port}"
         if is_reached:
             return str(port)

@@ -11,14 +11,14 @@ from consensus.model.task import Health
 from runtime.container_access import HealthRecord, HealthReport
 from runtime.engine.base import ContainerState, Engine
 from runtime.health.aggregation import HISTORY_LENGTH, CheckName, HealthAggregator, Verdict
-from runtime.health.inferred_ports import Listening, PortWait
+from runtime.health.inferred_ports import ListenerPollResult, PortWait
 from runtime.health.listener_check import watch_listeners
 from runtime.health.plan import Checks
 from runtime.health.port_check import check_ports
 from runtime.health.port_verdict import PortTarget
 from runtime.health.probes import ProbeResult, Probes
-from runtime.supervision.error_boundary import explain, report_error
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.error_boundary import explain_unexpected_error, report_error
+from runtime.supervision.restarts import run_with_restarts
 
 NO_CHECK = "running; no health check is set"
 _MIN_PAUSE_S = 0.1
@@ -44,7 +44,7 @@ async def run_probe_safely(task_id: str, probe: Awaitable[ProbeResult | None]) -
         return await probe
     except Exception as error:
         report_error(f"container {task_id}", error)
-        return ProbeResult(explain(error))
+        return ProbeResult(explain_unexpected_error(error))
 
 
 class Prober:
@@ -87,8 +87,8 @@ class Prober:
     ) -> None:
         """Run a container's checks in `nursery` until `stop` is called. The history is kept across restarts.
 
-        `since` is the initial verdict: `first_verdict` after a container start, or the last known verdict after a
-        daemon restart.
+        `since` is the initial verdict: `make_initial_verdict` after a container start, or the last known verdict after
+        a daemon restart.
         """
         self._stop(task_id, service)
         checkups = self._checkups.setdefault(task_id, {})
@@ -122,7 +122,7 @@ class Prober:
         async def check() -> None:
             with scope:
                 run = partial(check_ports, target, container, serves=serves, age_s=age_s, changed=tell)
-                await keep_running(f"container {task_id}", run)
+                await run_with_restarts(f"container {task_id}", run)
 
         nursery.start_soon(check)
 
@@ -136,14 +136,14 @@ class Prober:
         task_id: str,
         container: ContainerState,
         wait: PortWait | None,
-        changed: Callable[[Listening], None],
+        changed: Callable[[ListenerPollResult], None],
     ) -> None:
         """Poll a container's listening sockets in `nursery` until its ports have settled, or until `stop`."""
         self._stop_listener_check(task_id)
         scope = self._listener_scopes[task_id] = trio.CancelScope()
         noted = None if wait is None else wait.describe()
 
-        def tell(result: Listening) -> None:
+        def tell(result: ListenerPollResult) -> None:
             nonlocal noted
             if not scope.cancel_called:
                 if result.waiting != noted and task_id not in self._checkups:
@@ -157,7 +157,7 @@ class Prober:
 
         async def check() -> None:
             with scope:
-                await keep_running(f"container {task_id}", watch)
+                await run_with_restarts(f"container {task_id}", watch)
 
         nursery.start_soon(check)
 
@@ -219,10 +219,14 @@ class Prober:
         self, task_id: str, scope: trio.CancelScope, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
     ) -> None:
         with scope:
-            await keep_running(f"container {task_id}", partial(self._check, task_id, checkup, checks, changed))
+            await run_with_restarts(
+                f"container {task_id}", partial(self._run_checks, task_id, checkup, checks, changed)
+            )
 
-    async def _check(self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback) -> None:
-        if checkup.awaits_post_start and not await self._post_start(task_id, checkup, checks, changed):
+    async def _run_checks(
+        self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
+    ) -> None:
+        if checkup.awaits_post_start and not await self._run_post_start(task_id, checkup, checks, changed):
             return
         while due := checkup.due:
             if len(due) == 1:
@@ -232,7 +236,7 @@ class Prober:
                 for name in due:
                     nursery.start_soon(partial(self._probe, task_id, checkup, name, changed))
 
-    async def _post_start(
+    async def _run_post_start(
         self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
     ) -> bool:
         """Run the `post_start` action and return whether it succeeded. It is retried if the engine does not respond."""

@@ -10,13 +10,13 @@ import httpx2
 import trio
 from msgspec import Struct
 
-from consensus.model.expansion import TooLarge, limit_document
+from consensus.model.expansion import TooLarge, limit_document_expansion
 from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand
 from runtime.engine.base import Engine
 from runtime.engine.env_file import read_env_file
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
 from runtime.health import grpc_health
-from runtime.health.plan import Action, CommandTarget, GrpcTarget, HttpTarget, Target, TcpTarget
+from runtime.health.plan import CommandTarget, GrpcTarget, HttpTarget, ResolvedAction, Target, TcpTarget
 from runtime.request_errors import REQUEST_ERRORS
 
 _MESSAGE_BYTES = 512
@@ -53,7 +53,7 @@ class Probes:
         """Run one probe. Returns None if the container is not running or the engine does not respond."""
         match target:
             case CommandTarget():
-                return await self._command(target, timeout_s, _end)
+                return await self._run_command_probe(target, timeout_s, _get_output_tail)
             case TcpTarget(address, port) | HttpTarget(address=address, port=port) | GrpcTarget(address, port, _) if (
                 address is None or port is None
             ):
@@ -69,7 +69,7 @@ class Probes:
                             return await _tcp(target)
                 return ProbeResult(f"no response within {timeout_s:g} s")
 
-    async def run(self, action: Action, *, awaits_server: bool = False) -> ProbeResult | None:
+    async def run(self, action: ResolvedAction, *, awaits_server: bool = False) -> ProbeResult | None:
         """Run a lifecycle action once, and return its result as `probe` does.
 
         If a command fails, the message has only its last output line.
@@ -79,7 +79,7 @@ class Probes:
         """
         target = action.target
         if isinstance(target, CommandTarget):
-            return await self._command(target, action.timeout_s, _last_line)
+            return await self._run_command_probe(target, action.timeout_s, _last_line)
         deadline_s = trio.current_time() + action.timeout_s
         while True:
             result = await self.probe(target, timeout_s=max(0.0, deadline_s - trio.current_time()))
@@ -88,13 +88,13 @@ class Probes:
                 return result
             await trio.sleep_until(retry_at_s)
 
-    async def _command(
+    async def _run_command_probe(
         self, target: CommandTarget, timeout_s: float, shown: Callable[[bytes], bytes]
     ) -> ProbeResult | None:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
         try:
-            with limit_document(EXPANSION_LIMIT_NAME):
+            with limit_document_expansion(EXPANSION_LIMIT_NAME):
                 command = tuple(expand(word, secrets) for word in target.command)
         except TooLarge as error:
             return ProbeResult(f"the check has {error}")
@@ -115,8 +115,10 @@ class Probes:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
         try:
-            with limit_document(EXPANSION_LIMIT_NAME):
-                url = f"{target.scheme}://{_host(target.address)}:{target.port}{expand(target.path, secrets)}"
+            with limit_document_expansion(EXPANSION_LIMIT_NAME):
+                url = (
+                    f"{target.scheme}://{_format_url_host(target.address)}:{target.port}{expand(target.path, secrets)}"
+                )
                 headers = {name: expand(value, secrets) for name, value in target.headers.items()}
         except TooLarge as error:
             return ProbeResult(f"the check has {error}")
@@ -136,13 +138,13 @@ class Probes:
         return ProbeResult(f"GET {target.path}: status {status}")
 
     async def _grpc(self, target: GrpcTarget) -> ProbeResult:
-        url = f"http://{_host(target.address)}:{target.port}{grpc_health.PATH}"
+        url = f"http://{_format_url_host(target.address)}:{target.port}{grpc_health.PATH}"
         content = grpc_health.request(target.service)
         try:
             answer = await self._http2_client.post(url, content=content, headers=grpc_health.HEADERS)
         except httpx2.HTTPError as error:
             return ProbeResult(f"gRPC: {error or type(error).__name__}")
-        problem = grpc_health.problem(answer.status_code, answer.headers, answer.content)
+        problem = grpc_health.explain_not_serving(answer.status_code, answer.headers, answer.content)
         return ProbeResult(f"gRPC: {problem}" if problem else "")
 
 
@@ -158,11 +160,11 @@ def _client(*, http2: bool = False) -> httpx2.AsyncClient:
     )
 
 
-def _host(address: str | None) -> str:
+def _format_url_host(address: str | None) -> str:
     return f"[{address}]" if ":" in str(address) else str(address)
 
 
-def _end(output: bytes) -> bytes:
+def _get_output_tail(output: bytes) -> bytes:
     return output[-_MESSAGE_BYTES:]
 
 
@@ -176,12 +178,12 @@ async def _tcp(target: TcpTarget) -> ProbeResult:
     try:
         stream = await trio.open_tcp_stream(target.address, target.port)
     except OSError as error:
-        return ProbeResult(f"port {target.port}: {_reason(error)}")
+        return ProbeResult(f"port {target.port}: {_describe_os_error(error)}")
     await stream.aclose()
     return ProbeResult()
 
 
-def _reason(error: BaseException) -> str:
+def _describe_os_error(error: BaseException) -> str:
     """Return the OS error message, unwrapping the exception group that trio uses for multiple addresses."""
     cause = error.__cause__ or error
     while isinstance(cause, BaseExceptionGroup):

@@ -13,7 +13,7 @@ import psutil
 
 from runtime.engine.base import ContainerState
 from runtime.health.inferred_ports import FIRST_EPHEMERAL_PORT
-from runtime.health.port_verdict import Listener, SocketSnapshot
+from runtime.health.port_verdict import ListeningSocket, SocketSnapshot
 from runtime.network.proc_net import list_listeners
 
 _DOCKER_DNS = IPv4Address("127.0.0.11")
@@ -31,11 +31,11 @@ def inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
             return None
         processes = [main, *main.children(recursive=True)]
         is_shared = container.network_of is not None or _is_own_address(container.address)
-        inodes = frozenset(_list_inodes(processes)) if is_shared else None
+        inodes = frozenset(_list_socket_inodes(processes)) if is_shared else None
         listeners = frozenset(
-            Listener(protocol, address, port)
+            ListeningSocket(protocol, address, port)
             for protocol in ("tcp", "udp")
-            for address, port, inode in list_listeners(_read_tables(container.pid, protocol), protocol)
+            for address, port, inode in list_listeners(_read_proc_net_tables(container.pid, protocol), protocol)
             if address != _DOCKER_DNS and (inodes is None or inode in inodes)
         )
         return SocketSnapshot(listeners, _sum_cpu_s(processes))
@@ -44,7 +44,7 @@ def inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
         return None
 
 
-def list_reachable(container: ContainerState) -> frozenset[Listener] | None:
+def list_reachable(container: ContainerState) -> frozenset[ListeningSocket] | None:
     """Return the replica's sockets that other containers can reach; None if this daemon cannot tell. Blocks."""
     if container.pid is None:
         return None
@@ -54,11 +54,11 @@ def list_reachable(container: ContainerState) -> frozenset[Listener] | None:
             return None
         # If the replica has its own network namespace, the sockets of its sidecars count too.
         is_shared = container.address is not None and _is_own_address(container.address)
-        inodes = frozenset(_list_inodes([main, *main.children(recursive=True)])) if is_shared else None
+        inodes = frozenset(_list_socket_inodes([main, *main.children(recursive=True)])) if is_shared else None
         return frozenset(
-            Listener(protocol, address, port)
+            ListeningSocket(protocol, address, port)
             for protocol in ("tcp", "udp")
-            for address, port, inode in list_listeners(_read_tables(container.pid, protocol), protocol)
+            for address, port, inode in list_listeners(_read_proc_net_tables(container.pid, protocol), protocol)
             if (inodes is None or inode in inodes) and (is_shared or not address.is_loopback)
             # UDP clients, such as those of DNS and StatsD, look like servers otherwise.
             if protocol == "tcp" or port < FIRST_EPHEMERAL_PORT
@@ -86,14 +86,14 @@ def _is_own_address(address: str) -> bool:
     return True
 
 
-def _read_tables(pid: int, protocol: str) -> Iterator[str]:
+def _read_proc_net_tables(pid: int, protocol: str) -> Iterator[str]:
     for name in (protocol, f"{protocol}6"):
         # A kernel without IPv6 lacks the second table.
         with suppress(FileNotFoundError):
             yield from Path(f"/proc/{pid}/net/{name}").read_text().splitlines()[1:]
 
 
-def _list_inodes(processes: Sequence[psutil.Process]) -> Iterator[int]:
+def _list_socket_inodes(processes: Sequence[psutil.Process]) -> Iterator[int]:
     """Yield the inodes of the processes' sockets, skipping processes and descriptors that vanish meanwhile."""
     for process in processes:
         with suppress(FileNotFoundError, ProcessLookupError):

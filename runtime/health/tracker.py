@@ -9,7 +9,7 @@ passed. As in AWS's "Health checks for target groups", a new container needs one
 from __future__ import annotations
 
 from consensus.model.task import Health
-from runtime.health.plan import Rules
+from runtime.health.plan import ProbeRules
 
 FIRST_PROBE_S = 1.0
 """The time from the start to the first probe, or the interval if that is shorter. Docker waits a whole interval, which
@@ -21,7 +21,7 @@ START_INTERVAL_S = 5.0
 class HealthTracker:
     """The health of one run of a container according to one check."""
 
-    def __init__(self, rules: Rules, *, started_at_s: float, health: Health = Health.STARTING) -> None:
+    def __init__(self, rules: ProbeRules, *, started_at_s: float, health: Health = Health.STARTING) -> None:
         self._rules = rules
         self._started_at_s = started_at_s
         # With `awaits_first_pass`, a container can only be unhealthy if it has passed before.
@@ -39,7 +39,7 @@ class HealthTracker:
             self._passes += 1
             if self.health is not Health.UNHEALTHY or self._passes >= self._rules.healthy_threshold:
                 self.health = Health.HEALTHY
-        elif self._passed or not self._starting(now_s):
+        elif self._passed or not self._is_in_start_period(now_s):
             self.consecutive_failures += 1
             self._passes = 0
             if self.consecutive_failures >= self._rules.unhealthy_threshold:
@@ -54,9 +54,9 @@ class HealthTracker:
         interval_s = self._rules.interval_s
         if not self._probed:
             return min(interval_s, FIRST_PROBE_S)
-        if not self._passed and self._starting(now_s):
+        if not self._passed and self._is_in_start_period(now_s):
             return min(interval_s, START_INTERVAL_S)
         return interval_s
 
-    def _starting(self, now_s: float) -> bool:
+    def _is_in_start_period(self, now_s: float) -> bool:
         return now_s - self._started_at_s < self._rules.start_period_s

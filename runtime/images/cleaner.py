@@ -12,14 +12,14 @@ from msgspec import Struct
 
 from consensus import clock
 from consensus.model.image_settings import ImageSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import HOLDER_IMAGE, Engine, ImageLayer, ImageRef, StoredImage
 from runtime.engine.errors import EngineError, ImageInUse, ImageNotFound
 from runtime.engine.image_store import find_image_root
 from runtime.engine.registry_login import RegistryLogins
 from runtime.images.layers import SharedLayers
-from runtime.images.needs import NeededImages, find_needed_images, references
+from runtime.images.needs import NeededImages, find_needed_images, list_image_references
 from runtime.images.records import ImageRecords
 from runtime.images.results import RemovedImage
 from runtime.node.disks import Disk, measure
@@ -86,7 +86,7 @@ class ImageCleaner:
 
     @property
     def settings(self) -> ImageSettings:
-        return section_of(self._fsm.state.settings, ImageSettings)
+        return read_settings_section(self._fsm.state.settings, ImageSettings)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -104,11 +104,11 @@ class ImageCleaner:
         if not settings.prune:
             await self.all()
             return
-        await self._limit_cache(settings)
-        missing = await self._missing_bytes(settings)
+        await self._limit_build_cache(settings)
+        missing = await self._measure_bytes_to_free(settings)
         if missing and self._free_cache is not None:
             await self._free_cache(0)
-            missing = await self._missing_bytes(settings)
+            missing = await self._measure_bytes_to_free(settings)
         await self.remove(
             unused_s=settings.max_unused_s,
             want_bytes=missing,
@@ -120,7 +120,7 @@ class ImageCleaner:
         """Record that a build has finished, so that the next pass checks the size of the build cache."""
         self._has_built = True
 
-    async def _limit_cache(self, settings: ImageSettings) -> None:
+    async def _limit_build_cache(self, settings: ImageSettings) -> None:
         if self._has_built and self._free_cache is not None and (disk := await self._measure_disk()) is not None:
             self._has_built = False
             try:
@@ -136,7 +136,7 @@ class ImageCleaner:
             return False
         removed = await self.remove(
             unused_s=math.inf,
-            want_bytes=await self._missing_bytes(settings) or math.inf,
+            want_bytes=await self._measure_bytes_to_free(settings) or math.inf,
             foreign=settings.prune_foreign,
             reason="a pull found the disk full",
             recheck=True,
@@ -170,7 +170,7 @@ class ImageCleaner:
             least_s = min(unused_s, MIN_AGE_S) if want_bytes else unused_s
             due = [
                 image
-                for image in self._unused(images, foreign=foreign)
+                for image in self._list_unused_images(images, foreign=foreign)
                 if now_s - self._used_at_s(image) >= least_s
                 and (recheck or self._needed_until_s.get(image.image_id, 0.0) <= now_s)
             ]
@@ -183,13 +183,13 @@ class ImageCleaner:
             for image in due:
                 if now_s - self._used_at_s(image) < unused_s and freed >= want_bytes:
                     break
-                if freed >= want_bytes and not references(image).isdisjoint(needs.retained):
+                if freed >= want_bytes and not list_image_references(image).isdisjoint(needs.retained):
                     continue
-                if await self._must_stay(image, needs):
+                if await self._must_keep_image(image, needs):
                     self._needed_until_s[image.image_id] = now_s + RECHECK_S
                     continue
                 if layers is None:
-                    layers = SharedLayers({each.image_id: await self._layers(each) for each in images})
+                    layers = SharedLayers({each.image_id: await self._fetch_layers(each) for each in images})
                 if not (dry_run or await self._delete(image)):
                     continue
                 self._needed_until_s.pop(image.image_id, None)
@@ -203,14 +203,14 @@ class ImageCleaner:
             log.info("images_removed", reason=reason, freed_bytes=freed, images=names)
         return removed
 
-    def _unused(self, images: Sequence[StoredImage], *, foreign: bool) -> list[StoredImage]:
+    def _list_unused_images(self, images: Sequence[StoredImage], *, foreign: bool) -> list[StoredImage]:
         """Return the removable images that have no containers, least recently used first."""
         unused = []
         for image in images:
             record = self.records.get(image.image_id)
             if image.containers or record is None or HOLDER_IMAGE in image.names:
                 continue
-            if foreign or record.owns(image):
+            if foreign or record.is_hivemind_owned(image):
                 unused.append(image)
         return sorted(unused, key=self._used_at_s)
 
@@ -218,15 +218,15 @@ class ImageCleaner:
         record = self.records.get(image.image_id)
         return self._now_s() if record is None else record.used_at_s + clock.get_steps().delay_s(record.used_at_s)
 
-    async def _layers(self, image: StoredImage) -> Sequence[ImageLayer]:
+    async def _fetch_layers(self, image: StoredImage) -> Sequence[ImageLayer]:
         try:
             return await self._engine.image_layers(image.image_id)
         except ImageNotFound:
             return ()
 
-    async def _must_stay(self, image: StoredImage, needs: NeededImages) -> bool:
+    async def _must_keep_image(self, image: StoredImage, needs: NeededImages) -> bool:
         """Return whether the image is needed now, or may be needed later and could not be pulled again."""
-        known = references(image)
+        known = list_image_references(image)
         if not known.isdisjoint(needs.now):
             return True
         for name, namespace in [needs.again[each] for each in known if each in needs.again]:
@@ -249,10 +249,10 @@ class ImageCleaner:
             return False
         return True
 
-    async def _missing_bytes(self, settings: ImageSettings) -> float:
+    async def _measure_bytes_to_free(self, settings: ImageSettings) -> float:
         """Return how many bytes to free on the image disk; 0 if it has enough space or is on another machine."""
         disk = await self._measure_disk()
-        return 0.0 if disk is None else missing_bytes(disk, settings.min_free)
+        return 0.0 if disk is None else compute_bytes_to_free(disk, settings.min_free)
 
     async def _measure_disk(self) -> Disk | None:
         if not self._local:
@@ -277,7 +277,7 @@ class ImageCleaner:
         return record is not None and not record.may_use(namespace, name)
 
 
-def missing_bytes(disk: Disk, min_free: float) -> float:
+def compute_bytes_to_free(disk: Disk, min_free: float) -> float:
     """Return the bytes to free to reach `min_free` plus `HYSTERESIS`, or 0 if `min_free` is already free."""
     if disk.free >= min_free * disk.total:
         return 0.0

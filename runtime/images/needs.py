@@ -71,6 +71,6 @@ def reference(image: str) -> str:
     return f"{repository(image)}:{image.rpartition('/')[2].partition(':')[2] or 'latest'}"
 
 
-def references(image: StoredImage) -> frozenset[str]:
+def list_image_references(image: StoredImage) -> frozenset[str]:
     """Return all normalized names of a stored image, plus its id and its bare digests."""
     return frozenset((image.image_id, *map(reference, (*image.names, *image.digests)), *map(digest_in, image.digests)))

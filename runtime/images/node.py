@@ -45,7 +45,7 @@ PRUNE = Service("image.prune", PruneRequest, list[RemovedImage], timeout_s=600.0
 
 
 @contextmanager
-def _translated() -> Iterator[None]:
+def _translate_engine_errors() -> Iterator[None]:
     try:
         yield
     except EngineError as error:
@@ -70,12 +70,12 @@ class NodeImages:
         nodes.serve(LIST, self._list)
         nodes.serve(PROGRESS, self._list_pulls)
         nodes.serve(PULL, self._pull)
-        nodes.serve(ENSURE, self._ensure)
-        nodes.serve(FIND, self._find)
+        nodes.serve(ENSURE, self._ensure_image)
+        nodes.serve(FIND, self._is_image_available)
         nodes.serve(PRUNE, self._prune)
 
     async def _list(self, request: None) -> list[NodeImage]:
-        with _translated():
+        with _translate_engine_errors():
             images = await self._cleaner.all()
         listed = []
         for image in images:
@@ -88,7 +88,7 @@ class NodeImages:
                     size_bytes=image.size_bytes,
                     created_at_s=image.created_at_s,
                     containers=image.containers,
-                    pulled=record is not None and record.owns(image),
+                    pulled=record is not None and record.is_hivemind_owned(image),
                     used_at_s=image.created_at_s if record is None else record.used_at_s,
                 )
             )
@@ -102,20 +102,20 @@ class NodeImages:
 
     async def _pull(self, request: PullRequest) -> PulledImage:
         wanted = ImageRequest(request.image, request.namespace, "always", by_user=True)
-        with _translated():
+        with _translate_engine_errors():
             found = await self._pulls.ensure(wanted, lambda _: None)
         return PulledImage(found.image_id, found.digest, found.pulled)
 
-    async def _ensure(self, request: ImageRequest) -> None:
-        with _translated():
+    async def _ensure_image(self, request: ImageRequest) -> None:
+        with _translate_engine_errors():
             await self._pulls.ensure(request, lambda _: None)
 
-    async def _find(self, request: ImageRequest) -> bool:
-        with _translated():
+    async def _is_image_available(self, request: ImageRequest) -> bool:
+        with _translate_engine_errors():
             return await self._pulls.is_available(request)
 
     async def _prune(self, request: PruneRequest) -> list[RemovedImage]:
-        with _translated():
+        with _translate_engine_errors():
             return await self._cleaner.remove(
                 unused_s=0.0,
                 want_bytes=0.0,
@@ -129,7 +129,7 @@ class NodeImages:
         """Test registry credentials by logging in once. Raises LoginRefused."""
         place = normalize_registry_prefix(host)
         login = RegistryLogin(place=place, username=username, password=password, source="this request")
-        with _translated():
+        with _translate_engine_errors():
             try:
                 await self._engine.check_login(login)
             except RegistryRefused as error:

@@ -61,7 +61,7 @@ class PeerImages:
         self._load = load
         self._find = find
         if load is not None:
-            nodes.serve(FIND, self._offer)
+            nodes.serve(FIND, self._find_image_to_offer)
             nodes.serve_stream(_EXPORT, self._export)
 
     async def fetch(self, image: str, namespace: str, name: str) -> bool:
@@ -75,14 +75,14 @@ class PeerImages:
                 offer = await self._nodes.call(node_id, FIND, request)
                 if offer.image_id and self._facts.runs(offer.architecture):
                     async with self._nodes.open_stream(node_id, _EXPORT, request) as stream:
-                        await self._load(_Archive(stream), offer.image_id, name)
+                        await self._load(_ArchiveChunks(stream), offer.image_id, name)
                     log.info("image_fetched_from_node", image=image, node=node_id)
                     return True
             except (GatewayError, PeerError, EngineError) as error:
                 log.info("image_not_fetched_from_node", image=image, node=node_id, reason=str(error))
         return False
 
-    async def _offer(self, request: ImageRequest) -> Offer:
+    async def _find_image_to_offer(self, request: ImageRequest) -> Offer:
         try:
             found = await self._find(ImageRequest(request.image, request.namespace, "never"))
         except EngineError as error:
@@ -93,7 +93,7 @@ class PeerImages:
 
     async def _export(self, peer: str, body: Any, stream: PeerStream) -> None:
         """Send the image's archive to a peer. The receiving engine rejects a truncated archive."""
-        if image_id := (await self._offer(msgspec.convert(body, ImageRequest))).image_id:
+        if image_id := (await self._find_image_to_offer(msgspec.convert(body, ImageRequest))).image_id:
             try:
                 with suppress(PeerError):
                     async with self._engine.export_image(image_id) as pieces:
@@ -103,7 +103,7 @@ class PeerImages:
                 log.warning("image_not_exported", image=image_id, reason=str(error))
 
 
-class _Archive(AsyncIterator[bytes]):
+class _ArchiveChunks(AsyncIterator[bytes]):
     def __init__(self, stream: PeerStream) -> None:
         self._stream = stream
 

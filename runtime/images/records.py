@@ -43,7 +43,7 @@ class ImageRecord(Struct, frozen=True, omit_defaults=True):
     repositories: tuple[str, ...] = ()
     tags: tuple[str, ...] | None = None
 
-    def owns(self, image: StoredImage) -> bool:
+    def is_hivemind_owned(self, image: StoredImage) -> bool:
         """Return whether the image is Hivemind's alone: Hivemind pulled it, and nobody else has tagged it."""
         names = [name for name in image.names if not digest_in(name)]
         if self.tags is None:

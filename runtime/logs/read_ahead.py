@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from runtime.container_access import LogLines
-from runtime.engine.log_notices import missing_lines
+from runtime.engine.log_notices import make_missing_lines_notice
 
 BUFFER_BYTES = 16 * 1024 * 1024
 BATCH_BYTES = 256 * 1024
@@ -62,7 +62,7 @@ class LogBuffer:
             left -= size
             taken += lines
         if self._missing and taken:
-            taken.insert(0, missing_lines(self._missing, taken[0].timestamp_s))
+            taken.insert(0, make_missing_lines_notice(self._missing, taken[0].timestamp_s))
             self._missing = 0
         return taken
 

@@ -57,7 +57,7 @@ class _LogMetadata(Struct, frozen=True, kw_only=True):
     failed: bool = False
 
 
-class _Entry(Struct, frozen=True, kw_only=True):
+class _IndexEntry(Struct, frozen=True, kw_only=True):
     """The index entry of a retained log. `former`, the removed container's record, is None for logs of older
     versions.
     """
@@ -84,7 +84,7 @@ class RetainedLogs:
         self._folder = folder
         self._namespace_of = namespace_of
         self._now_s = now_s
-        self._entries: dict[str, _Entry] | None = None
+        self._entries: dict[str, _IndexEntry] | None = None
         self._lock = trio.Lock()
 
     async def keep(
@@ -103,12 +103,12 @@ class RetainedLogs:
         kept = _LogMetadata(former=former, failed=bool(failed))
         try:
             async with self._lock:
-                if await trio.to_thread.run_sync(self._link, container_id, engine, engine_id, kept):
+                if await trio.to_thread.run_sync(self._retain_by_hard_links, container_id, engine, engine_id, kept):
                     return
             if not failed:
                 return
             with trio.fail_after(READ_TIMEOUT_S):
-                lines = await _last_lines(engine, engine_id)
+                lines = await _read_log_tail(engine, engine_id)
             async with self._lock:
                 write = partial(_write_records, lines=[lines])
                 await trio.to_thread.run_sync(self._store, container_id, kept, write)
@@ -149,7 +149,7 @@ class RetainedLogs:
 
     # The methods below run in a worker thread, one at a time.
 
-    def _known(self) -> dict[str, _Entry]:
+    def _known(self) -> dict[str, _IndexEntry]:
         """Return the index of retained logs, oldest first, loading it on first use."""
         if self._entries is None:
             found = {}
@@ -158,17 +158,17 @@ class RetainedLogs:
                     shutil.rmtree(path, ignore_errors=True)
                 elif path.is_dir():
                     with suppress(FileNotFoundError):
-                        found[path.name] = _entry(path)
+                        found[path.name] = _build_index_entry(path)
             self._entries = dict(sorted(found.items(), key=lambda item: item[1].written_s))
         return self._entries
 
-    def _link(self, container_id: str, engine: Engine, engine_id: str, kept: _LogMetadata) -> bool:
+    def _retain_by_hard_links(self, container_id: str, engine: Engine, engine_id: str, kept: _LogMetadata) -> bool:
         """Retain a log by linking its files. Returns False if the files are not accessible on this machine."""
         files = engine.log_files(engine_id)
         if not files.paths:
             return False
         try:
-            self._store(container_id, kept, partial(_link_all, files))
+            self._store(container_id, kept, partial(_link_log_files, files))
         except PermissionError:
             return False
         return True
@@ -189,7 +189,7 @@ class RetainedLogs:
         if entries.pop(container_id, None) is not None:
             shutil.rmtree(target, ignore_errors=True)
         new.rename(target)
-        entries[container_id] = _entry(target, kept)
+        entries[container_id] = _build_index_entry(target, kept)
         self._delete_old()
 
     def _delete_old(self) -> None:
@@ -214,7 +214,7 @@ class _RetainedLines(AsyncIterator[LogLines]):
         return await anext(self._lines)
 
 
-def _select_for_deletion(entries: dict[str, _Entry], now_s: float) -> list[str]:
+def _select_for_deletion(entries: dict[str, _IndexEntry], now_s: float) -> list[str]:
     """Return the logs to delete because of the count, size or age limits. `entries` must be oldest first."""
     failed = dict.fromkeys([name for name, entry in entries.items() if entry.failed][-MAX_FAILED:])
     others = [name for name in entries if name not in failed]
@@ -229,7 +229,7 @@ def _select_for_deletion(entries: dict[str, _Entry], now_s: float) -> list[str]:
     return gone
 
 
-def _entry(folder: Path, kept: _LogMetadata | None = None) -> _Entry:
+def _build_index_entry(folder: Path, kept: _LogMetadata | None = None) -> _IndexEntry:
     """Build the index entry for a log directory. Its metadata is read from disk unless given as `kept`."""
     if kept is None:
         try:
@@ -237,10 +237,10 @@ def _entry(folder: Path, kept: _LogMetadata | None = None) -> _Entry:
         except (OSError, msgspec.DecodeError):
             kept = _LogMetadata(former=None, failed=True)
     size = sum(status.st_size for _, status in read_entries(folder.iterdir(), Path.stat))
-    return _Entry(former=kept.former, failed=kept.failed, written_s=folder.stat().st_mtime, size_bytes=size)
+    return _IndexEntry(former=kept.former, failed=kept.failed, written_s=folder.stat().st_mtime, size_bytes=size)
 
 
-def _link_all(files: LogFiles, folder: Path) -> None:
+def _link_log_files(files: LogFiles, folder: Path) -> None:
     """Hard-link a log's files into `folder`, or copy their ends if on another file system. Raises OSError."""
     for number, path in enumerate(files.paths, start=1):
         compressed = ".gz" if path.suffix == ".gz" else ""
@@ -288,7 +288,7 @@ def _convert(folder: Path) -> None:
         shutil.rmtree(new, ignore_errors=True)
 
 
-async def _last_lines(engine: Engine, engine_id: str) -> list[LogLine]:
+async def _read_log_tail(engine: Engine, engine_id: str) -> list[LogLine]:
     last: deque[LogLine] = deque()
     size = 0
     async with engine.logs(engine_id, tail=MAX_LINES) as batches:

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable
 from runtime.container_access import LogLines, LogSearch
 
 
-def matcher(search: LogSearch) -> Callable[[LogLines], LogLines]:
+def make_line_filter(search: LogSearch) -> Callable[[LogLines], LogLines]:
     """Return a function that selects the lines that contain the search text."""
     text = search.text.encode()
     if not search.ignore_case:
@@ -27,7 +27,7 @@ class MatchingLines(AsyncIterator[LogLines]):
 
     def __init__(self, lines: AsyncIterator[LogLines], search: LogSearch) -> None:
         self._lines = lines
-        self._matching = matcher(search)
+        self._matching = make_line_filter(search)
 
     async def __anext__(self) -> LogLines:
         while True:

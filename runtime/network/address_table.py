@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from consensus.model.network import Network, in_ranges
 from consensus.model.service import Service, Strategy
-from consensus.queries.network.endpoints import has_stable_address, list_receivers
+from consensus.queries.network.endpoints import has_stable_address, list_traffic_targets
 from consensus.steps import Steps
 from consensus.store.state import State
 from runtime.network.route_table import list_affected_services
-from runtime.network.routes import Backend, Route, backend_of, balancing_policy
-from runtime.network.weights import weights_of
+from runtime.network.routes import Backend, Route, make_backend, make_balancing_policy
+from runtime.network.weights import compute_weights
 from runtime.supervision.error_boundary import UnitErrorBoundary
 
 SAME_PORT = 0
@@ -41,11 +41,11 @@ class AddressTable:
         before, self._state = self._state, state
         changed: set[str] = set()
         for name in list_affected_services(before, state, touched_apps) | self._services.failed:
-            changed |= self._recompute(name)
+            changed |= self._recompute_service_route(name)
             yield
         return changed
 
-    def _recompute(self, name: str) -> set[str]:
+    def _recompute_service_route(self, name: str) -> set[str]:
         old: dict[str, Route] = {}
         address = self._address_by_service.pop(name, "")
         # Another service may have got the address of a deleted one.
@@ -69,13 +69,13 @@ def _build_route(state: State, service: Service) -> Route:
     ranges = (Network() if state.cluster is None else state.cluster.network).ranges
     tasks = []
     backends: list[Backend] = []
-    for task in list_receivers(state, service):
-        backend = backend_of(task, SAME_PORT)
+    for task in list_traffic_targets(state, service):
+        backend = make_backend(task, SAME_PORT)
         if backend is not None and in_ranges(ranges, backend.address):
             tasks.append(task)
             backends.append(backend)
-    policy = balancing_policy(service)
+    policy = make_balancing_policy(service)
     if policy.sticky_s:
         # The kernel's nearest match for session affinity.
         policy = replace(policy, strategy=Strategy.IP_HASH)
-    return Route(service.name, policy, tuple(backends), weights_of(state, service, tasks, 0))
+    return Route(service.name, policy, tuple(backends), compute_weights(state, service, tasks, 0))

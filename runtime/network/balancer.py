@@ -39,11 +39,11 @@ class SmoothRoundRobin:
     def next(self, keys: Sequence[str], weights: Sequence[int]) -> int:
         """Advance the rotation and return the index of the selected key."""
         for _ in range(self._skip % max(1, sum(weights))):
-            self._order_by_strategy(keys, weights)
+            self._pick_next_index(keys, weights)
         self._skip = 0
-        return self._order_by_strategy(keys, weights)
+        return self._pick_next_index(keys, weights)
 
-    def _order_by_strategy(self, keys: Sequence[str], weights: Sequence[int]) -> int:
+    def _pick_next_index(self, keys: Sequence[str], weights: Sequence[int]) -> int:
         best = 0
         for i, (key, weight) in enumerate(zip(keys, weights, strict=True)):
             self._credit[key] = self._credit.get(key, 0) + weight
@@ -99,7 +99,7 @@ class Balancer:
         groups = [closed, [key for key in usable if key not in closed_keys]]
         if self._policy.prefer_local:
             groups = [part for group in groups for part in self._split_by_locality(group, local)]
-        keys = [key for group in groups if group for key in self._order_by_strategy(group, client)]
+        keys = [key for group in groups if group for key in self._pick_next_index(group, client)]
         sticky = self._sticky_backend(client, now_s)
         if sticky in closed:
             keys.remove(sticky)
@@ -138,13 +138,15 @@ class Balancer:
         key, until_s = self._clients.get(client, ("", 0.0))
         return key if self._policy.sticky_s and now_s < until_s else ""
 
-    def _order_by_strategy(self, keys: list[str], client: str) -> list[str]:
+    def _pick_next_index(self, keys: list[str], client: str) -> list[str]:
         """Return `keys` in the order in which to try them, starting with the strategy's choice."""
         match self._policy.strategy:
             case Strategy.RANDOM:
-                return sorted(keys, key=lambda key: -self._score(key, self._rng.random()))
+                return sorted(keys, key=lambda key: -self._compute_rendezvous_score(key, self._rng.random()))
             case Strategy.IP_HASH:
-                return sorted(keys, key=lambda key: -self._score(key, _uniform(client, key)))
+                return sorted(
+                    keys, key=lambda key: -self._compute_rendezvous_score(key, _hash_to_unit_interval(client, key))
+                )
             case Strategy.LEAST_CONNECTIONS:
                 loads = [self._connections.get(key, 0) / self._weights[key] for key in keys]
                 lowest = min(loads)
@@ -160,7 +162,7 @@ class Balancer:
     def _next_in_round(self, keys: list[str]) -> str:
         return keys[self._turns.next(keys, [self._weights[key] for key in keys])]
 
-    def _score(self, key: str, uniform: float) -> float:
+    def _compute_rendezvous_score(self, key: str, uniform: float) -> float:
         """Return a backend's score in weighted rendezvous hashing. The highest score wins.
 
         Each backend wins in proportion to its weight. When a backend is added or removed, the clients of all other
@@ -169,6 +171,6 @@ class Balancer:
         return math.log(max(uniform, 1e-300)) / self._weights[key]
 
 
-def _uniform(client: str, key: str) -> float:
+def _hash_to_unit_interval(client: str, key: str) -> float:
     digest = hashlib.blake2b(f"{client}|{key}".encode(), digest_size=8).digest()
     return int.from_bytes(digest, "big") / 2**64

@@ -1,8 +1,8 @@
 """Run bulk data transfers between sockets, files and hashes in worker threads.
 
 On the event loop, scheduling each chunk would cost more CPU than processing it, and would delay all other tasks. So a
-transfer is written as a generator (`Steps`) that yields a `Wait` whenever it needs a socket to be ready. `transfer`
-drives that generator in threads, and leaves only long waits to the event loop.
+transfer is written as a generator (`Steps`) that yields a `SocketWait` whenever it needs a socket to be ready.
+`transfer` drives that generator in threads, and leaves only long waits to the event loop.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _THREADS = trio.CapacityLimiter(32)
 """A separate thread limit for transfers, so that other tasks' threads do not queue behind slow connections."""
 
 
-class Wait(NamedTuple):
+class SocketWait(NamedTuple):
     """A transfer's request to wait until a socket is writable or readable.
 
     For reads, the kernel accumulates `wanted_bytes` for at most `gather_s`. This saves CPU, because every read costs
@@ -44,7 +44,7 @@ class Wait(NamedTuple):
     idle_s: float = math.inf
 
 
-Steps = Generator[Wait, None, T]
+Steps = Generator[SocketWait, None, T]
 """A transfer, as a generator that yields before each read and whenever a send would block.
 
 It may be resumed in a different thread after each yield.
@@ -68,10 +68,10 @@ async def transfer(steps: Steps[T]) -> T:
     result: list[T] = []
     too_slow: trio.TooSlowError | None = None
     try:
-        while waits := await trio.to_thread.run_sync(_burst, steps, too_slow, result, limiter=_THREADS):
+        while waits := await trio.to_thread.run_sync(_advance_in_thread, steps, too_slow, result, limiter=_THREADS):
             too_slow = None
             try:
-                await _ready(waits)
+                await _wait_for_socket(waits)
             except trio.TooSlowError as error:
                 too_slow = error
     finally:
@@ -93,7 +93,7 @@ def with_idle_timeout(steps: Steps[T], idle_s: float) -> Steps[T]:
         steps.close()
 
 
-async def in_event_loop(steps: Steps[T]) -> T:
+async def transfer_in_event_loop(steps: Steps[T]) -> T:
     """Like `transfer`, but on the event loop: for small amounts of data, and for unauthenticated clients.
 
     A TooSlowError ends the transfer.
@@ -107,12 +107,12 @@ async def in_event_loop(steps: Steps[T]) -> T:
                 return result
             if waits.wanted_bytes > 1:
                 await wait_for_bytes(waits.connection, waits.wanted_bytes, waits.gather_s)
-            await _ready(waits)
+            await _wait_for_socket(waits)
     finally:
         steps.close()
 
 
-async def _ready(waits: Wait) -> None:
+async def _wait_for_socket(waits: SocketWait) -> None:
     with trio.fail_after(waits.idle_s):
         if waits.writable:
             await trio.lowlevel.wait_writable(waits.connection)
@@ -120,11 +120,11 @@ async def _ready(waits: Wait) -> None:
             await trio.lowlevel.wait_readable(waits.connection)
 
 
-def _burst(steps: Steps[T], too_slow: trio.TooSlowError | None, result: list[T]) -> Wait | None:
+def _advance_in_thread(steps: Steps[T], too_slow: trio.TooSlowError | None, result: list[T]) -> SocketWait | None:
     """Advance the transfer in this thread until a socket is not ready or `_BURST_S` has passed.
 
-    Returns the pending `Wait`, or None if the transfer has finished, in which case its result is appended to `result`.
-    `too_slow` is the previous wait's error, if any, and is thrown into the generator.
+    Returns the pending `SocketWait`, or None if the transfer has finished, in which case its result is appended to
+    `result`. `too_slow` is the previous wait's error, if any, and is thrown into the generator.
     """
     ends_s = time.monotonic() + _BURST_S
     while True:
@@ -138,7 +138,7 @@ def _burst(steps: Steps[T], too_slow: trio.TooSlowError | None, result: list[T])
             return waits
 
 
-def _is_ready(waits: Wait) -> bool:
+def _is_ready(waits: SocketWait) -> bool:
     connection = waits.connection
     poll = select.poll()
     poll.register(connection.fileno(), select.POLLOUT if waits.writable else select.POLLIN)

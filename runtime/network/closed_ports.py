@@ -48,11 +48,11 @@ class ClosedPorts:
         if port in self._failed_once or error.errno != errno.EADDRINUSE:
             if port not in self._closed:
                 insort(self._in_order, port)
-            self._closed[port] = self._describe(port, error)
-            self._report()
+            self._closed[port] = self._describe_failure(port, error)
+            self._update_node_condition()
         self._failed_once.add(port)
 
-    async def name_holder(self, port: PublishedPort) -> None:
+    async def add_port_holder_to_message(self, port: PublishedPort) -> None:
         """After `failed`, add the container that occupies the port to the port's message."""
         message = self._closed.get(port)
         holder = await self._find_holder(port) if message and self._find_holder else ""
@@ -60,7 +60,7 @@ class ClosedPorts:
             self._holders[port] = holder
         else:
             self._holders.pop(port, None)
-        self._report()
+        self._update_node_condition()
 
     def resolved(self, port: PublishedPort) -> None:
         """Clear a port's failure, because it was opened or is no longer published."""
@@ -68,9 +68,9 @@ class ClosedPorts:
         self._holders.pop(port, None)
         if self._closed.pop(port, None) is not None:
             del self._in_order[bisect_left(self._in_order, port)]
-            self._report()
+            self._update_node_condition()
 
-    def failed_in_groups(self, closed: Iterable[ClosedPortSet]) -> None:
+    def set_group_failures(self, closed: Iterable[ClosedPortSet]) -> None:
         """Replace the current failures of port groups (large port ranges). Each set becomes one message."""
         before, self._failed_in_groups, self._group_messages = self._failed_in_groups, {}, []
         for ports in closed:
@@ -80,10 +80,12 @@ class ClosedPorts:
                 numbers &= before.get(ports.place, frozenset())
             if numbers:
                 first = PublishedPort(min(numbers), *ports.place)
-                self._group_messages.append(self._describe(first, OSError(ports.errno, ""), more=len(numbers) - 1))
-        self._report()
+                self._group_messages.append(
+                    self._describe_failure(first, OSError(ports.errno, ""), more=len(numbers) - 1)
+                )
+        self._update_node_condition()
 
-    def _describe(self, port: PublishedPort, error: OSError, *, more: int = 0) -> str:
+    def _describe_failure(self, port: PublishedPort, error: OSError, *, more: int = 0) -> str:
         app = self._publisher(port)
         reason = str(error) if error.errno is None else os.strerror(error.errno).lower()
         others = f" and {more} more" if more else ""
@@ -91,7 +93,7 @@ class ClosedPorts:
         hint = _HINTS.get(error.errno or 0)
         return f"{message} ({hint})" if hint else message
 
-    def _report(self) -> None:
+    def _update_node_condition(self) -> None:
         messages = list(self._group_messages)
         for port in self._in_order[:MAX_REPORTED_PORTS]:
             messages.append(self._closed[port] + (f" by {self._holders[port]}" if port in self._holders else ""))

@@ -18,8 +18,8 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.network.datagrams import Datagrams, SocketDatagrams, StreamDatagrams, exchange
-from runtime.network.pump import ByteStream, SocketBytes, pump
-from runtime.network.routes import Backend, backend_of
+from runtime.network.pump import ByteStream, SocketByteStream, pump
+from runtime.network.routes import Backend, make_backend
 from runtime.peers.channel import PeerStream, PeerStreams
 from runtime.peers.errors import PeerError
 
@@ -32,7 +32,7 @@ class DialFailed(Exception):
     """The backend could not be reached; no data was sent to it."""
 
 
-BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, PeerError)
+CONNECTION_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError, PeerError)
 """The errors that a local or remote connection may raise while it is in use."""
 
 
@@ -45,7 +45,7 @@ async def dial_local(backend: Backend) -> AsyncIterator[ByteStream]:
     except (OSError, trio.TooSlowError) as error:
         raise DialFailed(f"{backend.task_id} at {backend.address}:{backend.port}: {error}") from error
     async with stream:
-        yield SocketBytes(stream)
+        yield SocketByteStream(stream)
 
 
 @asynccontextmanager
@@ -148,11 +148,11 @@ class MeshServer:
                 async with dial_local_udp(backend) as local:
                     await stream.send(_READY)
                     remote = StreamDatagrams(stream)
-                    await exchange(remote, local, broken=BROKEN, idle_s=self._udp_idle_s)
+                    await exchange(remote, local, broken=CONNECTION_ERRORS, idle_s=self._udp_idle_s)
             else:
                 async with dial_local(backend) as connection:
                     await stream.send(_READY)
-                    await pump(stream, connection, broken=BROKEN, idle_s=self._idle_s)
+                    await pump(stream, connection, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
         except DialFailed as error:
             try:
                 await stream.send(_FAILED + str(error).encode())
@@ -174,15 +174,15 @@ class MeshServer:
         task = state.tasks.get(task_id) if isinstance(task_id, str) else None
         if task is None or task.node_id != self._node_id or not isinstance(container_port, int):
             raise DialFailed(f"no such task on {self._node_id}")
-        if not _exposes(state, task, container_port):
+        if not _is_port_exposed(state, task, container_port):
             raise DialFailed(f"{task.id} has no port {container_port}")
-        backend = backend_of(task, container_port)
+        backend = make_backend(task, container_port)
         if backend is None:
             raise DialFailed(f"{task.id} has no address now")
         return backend
 
 
-def _exposes(state: State, task: Task, container_port: int) -> bool:
+def _is_port_exposed(state: State, task: Task, container_port: int) -> bool:
     """Return whether the task's spec or service declares the port, or a route uses it for forward authentication."""
     app = state.apps.get(task.app)
     services = [state.services.get(name) for name in (() if app is None else app.service_names)]
@@ -191,6 +191,6 @@ def _exposes(state: State, task: Task, container_port: int) -> bool:
     ):
         return True
     # Compose files rarely declare the port of an authentication server.
-    apps = map(state.apps.__getitem__, state.get_members(lookups.APPS_BY_TRAIT, "forward auth"))
+    apps = map(state.apps.__getitem__, state.get_indexed_keys(lookups.APPS_BY_TRAIT, "forward auth"))
     asking = (route.forward_auth for each in apps for route in each.spec.routes)
     return any(auth is not None and auth.server.service_port == container_port for auth in asking)

@@ -18,7 +18,7 @@ from runtime.network.datagrams import DATAGRAM_BYTES
 from runtime.network.frontends import PortGroup
 from runtime.network.nft import conntrack
 from runtime.network.open_files import FileBudget
-from runtime.network.tcp_port import original_target
+from runtime.network.tcp_port import get_original_destination
 from runtime.network.udp_port import UdpClient
 
 log = structlog.get_logger()
@@ -92,8 +92,8 @@ class GroupProxy:
     def _accept(self, listener: socket.socket, number: int | None) -> None:
         connection, _ = listener.accept()
         try:
-            number = number or original_target(connection)[1]
-            if number in self.group.numbers and self._admit():
+            number = number or get_original_destination(connection)[1]
+            if number in self.group.numbers and self._try_reserve_flow():
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(connection))
                 self._nursery.start_soon(self._run_connection, number, stream)
                 return
@@ -114,10 +114,10 @@ class GroupProxy:
         number = redirect.number if redirect else number
         if number is None or number not in self.group.numbers:
             return
-        source = reply_source.choose(target)
+        source = reply_source.make_reply_ancillary(target)
         key = ready, number, address, source
         if key not in self._clients:
-            if not self._admit():
+            if not self._try_reserve_flow():
                 return
             self._clients[key] = UdpClient(address, partial(_send, ready, address, source)), trio.CancelScope()
             self._nursery.start_soon(self._run_flow, key)
@@ -133,7 +133,7 @@ class GroupProxy:
         """
         known, now_s = self._redirects.get(client), trio.current_time()
         if known is None or now_s - known.seen_s > _TRUSTED_SILENCE_S:
-            return _Redirect(conntrack.original_port(client, gateway.getsockname()), now_s)
+            return _Redirect(conntrack.look_up_original_udp_port(client, gateway.getsockname()), now_s)
         known.seen_s = now_s
         return known
 
@@ -147,7 +147,7 @@ class GroupProxy:
             self._redirects.pop(client.address, None)
             self._release()
 
-    def _admit(self) -> bool:
+    def _try_reserve_flow(self) -> bool:
         """Count a new flow, or return False if the flow limit or the file descriptor budget is reached."""
         reason = f"the ports have {self._max_flows} flows"
         if self._flows < self._max_flows:
@@ -166,7 +166,7 @@ class GroupProxy:
 
     def _release(self) -> None:
         self._flows -= 1
-        self._files.give_back(_FILES_PER_CONNECTION)
+        self._files.release(_FILES_PER_CONNECTION)
 
 
 async def _send(own: socket.socket, address: _Address, source: reply_source.Ancillary, data: bytes) -> None:

@@ -56,7 +56,7 @@ def open_socket(host: str, port: int, protocol: str) -> socket.socket:
         if protocol == "tcp":
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         else:
-            opened.setsockopt(*reply_source.report_option(family))
+            opened.setsockopt(*reply_source.get_pktinfo_option(family))
         opened.bind((host, port))
         if protocol == "tcp":
             opened.listen(_BACKLOG)
@@ -95,7 +95,7 @@ class GroupSockets:
         self._changed = trio.Event()
         self._closed_some = trio.Event()
 
-    def want(self, ports: Mapping[BindTarget, Set[int]]) -> None:
+    def set_desired_ports(self, ports: Mapping[BindTarget, Set[int]]) -> None:
         if ports != self._wanted:
             self._wanted = ports
             self._changed.set()
@@ -147,7 +147,7 @@ class GroupSockets:
             # IPv6 gets the file descriptors that IPv4 leaves over.
             for place in sorted(wanted, key=lambda place: place[1] == ALL_IPV6):
                 closed += await self._open_missing(place, wanted[place], poller)
-            self._report(closed, await self._find_taken(closed))
+            self._report(closed, await self._find_ports_held_by_others(closed))
             with trio.move_on_after(self._backoff.next_s() if closed else float("inf")):
                 await self._changed.wait()
                 self._backoff.reset()
@@ -168,7 +168,7 @@ class GroupSockets:
         poller.unregister(opened)
         del self._by_descriptor[opened.fileno()]
         opened.close()
-        self._files.give_back(1)
+        self._files.release(1)
 
     async def _open_missing(self, place: BindTarget, numbers: Set[int], poller: select.epoll) -> list[ClosedPortSet]:
         sockets = self._open.setdefault(place, {})
@@ -193,12 +193,12 @@ class GroupSockets:
         except OSError:
             if opened is not None:
                 opened.close()
-            self._files.give_back(1)
+            self._files.release(1)
             raise
         self._by_descriptor[opened.fileno()] = port, opened
         return opened
 
-    async def _find_taken(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
+    async def _find_ports_held_by_others(self, closed: Iterable[ClosedPortSet]) -> frozenset[PublishedPort]:
         """Return the ports that could not be opened because another program listens on them.
 
         A port that is in use may merely be the source port of a connection, which the kernel's forwarding rules do not

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from runtime.network.proc_net import listening_tcp, listening_udp
+from runtime.network.proc_net import parse_listening_tcp_ports, parse_listening_udp_ports
 
 PROC = Path("/proc")
-_PARSERS = {"tcp": listening_tcp, "udp": listening_udp}
+_PARSERS = {"tcp": parse_listening_tcp_ports, "udp": parse_listening_udp_ports}
 
 
-def ephemeral_ports(proc: Path = PROC) -> range:
+def read_ephemeral_port_range(proc: Path = PROC) -> range:
     """Return the kernel's range of ephemeral ports (ip_local_port_range)."""
     first, last = map(int, (proc / "sys/net/ipv4/ip_local_port_range").read_text().split())
     return range(first, last + 1)

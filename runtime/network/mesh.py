@@ -45,18 +45,18 @@ from runtime.network.frontends import (
 )
 from runtime.network.group_proxy import GroupProxy
 from runtime.network.group_sockets import open_socket
-from runtime.network.host_ports import ephemeral_ports
-from runtime.network.nft.balance import LocalOverlay, is_redirected, kernel_can_balance
+from runtime.network.host_ports import read_ephemeral_port_range
+from runtime.network.nft.balance import LocalOverlay, kernel_can_balance, kernel_can_redirect
 from runtime.network.open_files import FileBudget
 from runtime.network.pacing import run_paced
 from runtime.network.policy_check import PolicyCheck
 from runtime.network.port_groups import PortGroups
-from runtime.network.route_table import RouteTable, select_inputs
-from runtime.network.routes import Route, shift_backend
-from runtime.network.tcp_port import BackendMapper, PolicyPredicate, TcpPort, listen_tcp
-from runtime.network.udp_port import UdpPort
+from runtime.network.route_table import RouteTable, select_route_input_tables
+from runtime.network.routes import Route, offset_backend_port
+from runtime.network.tcp_port import BackendMapper, PolicyPredicate, TcpPortProxy, listen_tcp
+from runtime.network.udp_port import UdpPortProxy
 from runtime.peers.channel import PeerStreams
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 
 log = structlog.get_logger()
 
@@ -175,7 +175,7 @@ class Mesh:
         published = PublishedPort(port, "tcp", ALL_IPV6 if ipv6 and self.has_ipv6 else "")
         return published in self.open_ports or self._groups.sockets.is_open(published)
 
-    def own_numbers(self) -> dict[str, set[int]]:
+    def list_own_port_numbers(self) -> dict[str, set[int]]:
         """Return, by protocol, the host ports that the mesh has opened, plus all host ports of port groups."""
         numbers = {protocol: self._groups.sockets.numbers(protocol) for protocol in ("tcp", "udp")}
         for port in self.open_ports:
@@ -185,18 +185,18 @@ class Mesh:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, which closes all connections."""
-        self._fsm.on_touch(self._touch)
+        self._fsm.add_app_change_listener(self._touch)
         self._touched_apps |= set(self._fsm.state.apps)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._groups.run)
                 task_status.started()
                 while True:
-                    inputs = select_inputs(self._fsm.state)
+                    inputs = select_route_input_tables(self._fsm.state)
                     await run_paced(self._reconcile(nursery))
                     await self._fsm.wait_for_change(**inputs)
         finally:
-            self._fsm.off_touch(self._touch)
+            self._fsm.remove_app_change_listener(self._touch)
             # The listeners have ended with the nursery, so a new run opens all ports again.
             self._table, self._listeners, self._overlay = RouteTable(self._node_id), {}, None
             self._groups = self._make_groups()
@@ -222,8 +222,8 @@ class Mesh:
         changed = yield from self._table.update_in_steps(state, touched)
         overlay = self._local_overlay(state, self._node_id)
         if overlay != self._overlay:
-            if _gateway(overlay) != _gateway(self._overlay):
-                self._close([port for port in self._listeners if _has_gateway_socket(port)])
+            if _get_gateway_address(overlay) != _get_gateway_address(self._overlay):
+                self._close_listeners([port for port in self._listeners if _has_gateway_socket(port)])
             self._overlay = overlay
             changed |= self._table.routes.keys()
         if (uncovered := list_uncovered(state, (self._config.bind_address,))) != self._uncovered:
@@ -240,7 +240,7 @@ class Mesh:
             yield
         if groups:
             for frontend in self._find_gateway_clashes():
-                self._close([frontend])
+                self._close_listeners([frontend])
                 self._update_listener(frontend, self._table.routes[frontend], nursery)
 
     def _update_groups(self, groups: Iterable[PortGroup], nursery: trio.Nursery) -> None:
@@ -249,7 +249,7 @@ class Mesh:
             if route is None or not self._needs_proxy(group.first, route):
                 self._groups.remove(group)
             else:
-                in_kernel = self._overlay is not None and is_redirected(group)
+                in_kernel = self._overlay is not None and kernel_can_redirect(group)
                 make = partial(self._make_group_proxy, group, nursery)
                 self._groups.put(
                     group, route, make, in_kernel=in_kernel, has_ipv6=self._serves_ipv6(group.first, route)
@@ -265,7 +265,7 @@ class Mesh:
         balancer = self._make_balancer()
 
         def aim(number: int) -> BackendMapper:
-            return lambda backend: shift_backend(self._fsm.state, backend, number - port_number(group.first))
+            return lambda backend: offset_backend_port(self._fsm.state, backend, number - port_number(group.first))
 
         proxy = GroupProxy(
             group,
@@ -290,19 +290,19 @@ class Mesh:
     def _update_listener(self, frontend: Frontend, route: Route | None, nursery: trio.Nursery) -> None:
         listener = self._listeners.get(frontend)
         if route is None or not self._needs_proxy(frontend, route):
-            self._close([frontend] if listener is not None else [])
+            self._close_listeners([frontend] if listener is not None else [])
             return
         is_ipv4_only = route.exposure.is_ipv4_only
         # The change affects which floating addresses it must listen on.
         if listener is not None and listener.is_ipv4_only != is_ipv4_only and not self._is_everywhere:
-            self._close([frontend])
+            self._close_listeners([frontend])
             listener = None
         if listener is None:
             listener = self._listeners[frontend] = _Listener(self._make_balancer(), is_ipv4_only=is_ipv4_only)
-            nursery.start_soon(self._keep_open, frontend, listener, nursery)
+            nursery.start_soon(self._keep_frontend_open, frontend, listener, nursery)
         listener.balancer.set_route(route)
 
-    def _close(self, frontends: Iterable[Frontend]) -> None:
+    def _close_listeners(self, frontends: Iterable[Frontend]) -> None:
         for frontend in frontends:
             self._listeners.pop(frontend).scope.cancel()
 
@@ -321,12 +321,12 @@ class Mesh:
             return False
         if isinstance(frontend, PortGroup):
             is_proxied = self._overlay is not None and not kernel_can_balance(route, self._overlay)
-            return is_proxied and is_redirected(frontend) and self._needs_proxy(frontend.first, route)
+            return is_proxied and kernel_can_redirect(frontend) and self._needs_proxy(frontend.first, route)
         if isinstance(frontend, PublishedPort):
             return self._is_everywhere or frontend.address in ("", self._config.bind_address, *self._uncovered)
         return self._overlay is not None and not kernel_can_balance(route, self._overlay)
 
-    async def _keep_open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
+    async def _keep_frontend_open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
         backoff = self._make_backoff()
 
         async def open_again_and_again() -> None:
@@ -336,11 +336,11 @@ class Mesh:
                 except OSError as error:
                     self._add_problem(frontend, error)
                     if error.errno == errno.EADDRINUSE and self._closed and isinstance(frontend, PublishedPort):
-                        await self._closed.name_holder(frontend)
+                        await self._closed.add_port_holder_to_message(frontend)
                     await trio.sleep(backoff.next_s())
 
         with listener.scope:
-            await keep_running(f"port {frontend}", open_again_and_again)
+            await run_with_restarts(f"port {frontend}", open_again_and_again)
         # If the frontend was published again meanwhile, its new listener owns the problem.
         if frontend not in self._listeners:
             self._clear_problem(frontend)
@@ -349,17 +349,17 @@ class Mesh:
         """Serve `frontend` until cancelled. Raises OSError if its port cannot be opened."""
         if isinstance(frontend, PortGroup):
             with (
-                self._counted(frontend),
+                self._charge_file_budget(frontend),
                 self._open_at_gateway(frontend) as gateway,
-                self._opened(frontend, gateway.getsockname()[1]),
+                self._track_open_port(frontend, gateway.getsockname()[1]),
             ):
                 while True:
                     await trio.lowlevel.wait_readable(gateway)
-                    self._groups.take_redirected(frontend, gateway)
+                    self._groups.handle_redirected_socket(frontend, gateway)
             return
         if isinstance(frontend, PublishedPort):
             await self._groups.sockets.wait_released(frontend)
-        with self._counted(frontend):
+        with self._charge_file_budget(frontend):
             if frontend.protocol == "udp":
                 await self._serve_udp(frontend, listener)
             else:
@@ -375,7 +375,7 @@ class Mesh:
         async def serve_at(address: str) -> None:
             await udp.serve(trio.socket.from_stdlib_socket(open_socket(address, port_number(frontend), "udp")))
 
-        with trio.socket.from_stdlib_socket(opened) as own, self._opened(frontend, own.getsockname()[1]):
+        with trio.socket.from_stdlib_socket(opened) as own, self._track_open_port(frontend, own.getsockname()[1]):
             await _run_all([partial(udp.serve, own), *self._list_floating_tasks(frontend, listener, serve_at)])
 
     async def _serve_tcp(self, frontend: SinglePort, listener: _Listener, nursery: trio.Nursery) -> None:
@@ -393,7 +393,7 @@ class Mesh:
                 (floating,) = await listen_tcp(address, port_number(frontend))
                 await tcp.serve(floating, nursery)
 
-            with self._opened(frontend, listeners[0].socket.getsockname()[1]):
+            with self._track_open_port(frontend, listeners[0].socket.getsockname()[1]):
                 more = self._list_floating_tasks(frontend, listener, serve_at)
                 await _run_all([*(partial(tcp.serve, each, nursery) for each in listeners), *more])
 
@@ -412,7 +412,7 @@ class Mesh:
                 await trio.sleep_forever()
             await serve_at(address)
 
-        return [partial(self._floating.serve_uncovered, (self._config.bind_address,), serve_if_published)]
+        return [partial(self._floating.serve_floating_addresses, (self._config.bind_address,), serve_if_published)]
 
     def _open_at_gateway(self, frontend: Frontend) -> socket.socket:
         """Open a socket on a free port of the gateway address, avoiding ports that a group publishes if possible.
@@ -429,7 +429,7 @@ class Mesh:
         return open_socket(self._overlay.gateway, 0, frontend.protocol)
 
     @contextmanager
-    def _counted(self, frontend: Frontend) -> Iterator[None]:
+    def _charge_file_budget(self, frontend: Frontend) -> Iterator[None]:
         """Charge the sockets of `frontend` to the file descriptor budget. Raises OSError if it is exhausted."""
         port = first_port(frontend)
         count = 2 if isinstance(port, PublishedPort) and _has_gateway_socket(port) else 1
@@ -437,11 +437,11 @@ class Mesh:
         try:
             yield
         finally:
-            self._files.give_back(count)
+            self._files.release(count)
 
-    def _tcp(self, port: SinglePort, balancer: Balancer, aim: BackendMapper = lambda backend: backend) -> TcpPort:
-        config, allows = self._config, self._allows(port)
-        return TcpPort(
+    def _tcp(self, port: SinglePort, balancer: Balancer, aim: BackendMapper = lambda backend: backend) -> TcpPortProxy:
+        config, allows = self._config, self._make_policy_predicate(port)
+        return TcpPortProxy(
             port,
             balancer,
             self._dialer,
@@ -451,19 +451,26 @@ class Mesh:
             aim=aim,
         )
 
-    def _udp(self, port: SinglePort, balancer: Balancer, aim: BackendMapper = lambda backend: backend) -> UdpPort:
-        return UdpPort(port, balancer, self._dialer, allows=self._allows(port), idle_s=self._config.udp_idle_s, aim=aim)
+    def _udp(self, port: SinglePort, balancer: Balancer, aim: BackendMapper = lambda backend: backend) -> UdpPortProxy:
+        return UdpPortProxy(
+            port,
+            balancer,
+            self._dialer,
+            allows=self._make_policy_predicate(port),
+            idle_s=self._config.udp_idle_s,
+            aim=aim,
+        )
 
     def _bind_address(self, frontend: Frontend) -> tuple[str, int]:
         if isinstance(frontend, PublishedPort):
             return frontend.address or self._address, frontend.host_port
-        return _gateway(self._overlay), 0
+        return _get_gateway_address(self._overlay), 0
 
-    def _allows(self, frontend: Frontend) -> PolicyPredicate:
+    def _make_policy_predicate(self, frontend: Frontend) -> PolicyPredicate:
         return lambda client, backend: self._policies.allows(self._fsm.state, client, backend, frontend)
 
     @contextmanager
-    def _opened(self, frontend: Frontend, port: int) -> Iterator[None]:
+    def _track_open_port(self, frontend: Frontend, port: int) -> Iterator[None]:
         if frontend in self.problems:
             log.info("port_open_at_last", port=str(frontend))
             self._clear_problem(frontend)
@@ -499,35 +506,35 @@ class Mesh:
             address, _ = self._bind_address(frontend)
             log.warning("port_not_open", port=str(frontend), address=address, reason=str(error))
         self.problems[frontend] = str(error)
-        self._set_taken(frontend, taken=error.errno == errno.EADDRINUSE)
+        self._mark_port_taken(frontend, taken=error.errno == errno.EADDRINUSE)
         if self._closed is not None and isinstance(frontend, PublishedPort):
             self._closed.failed(frontend, error)
 
     def _clear_problem(self, frontend: Frontend) -> None:
         self.problems.pop(frontend, None)
-        self._set_taken(frontend, taken=False)
+        self._mark_port_taken(frontend, taken=False)
         if self._closed is not None and isinstance(frontend, PublishedPort):
             self._closed.resolved(frontend)
 
-    def _set_taken(self, frontend: Frontend, *, taken: bool) -> None:
+    def _mark_port_taken(self, frontend: Frontend, *, taken: bool) -> None:
         if not isinstance(frontend, PublishedPort) or (frontend in self._taken_singles) is taken:
             return
         self._taken_singles ^= {frontend}
-        self._publish_taken()
+        self._update_taken_ports()
 
     def _set_taken_in_groups(self, taken: frozenset[PublishedPort]) -> None:
         if taken == self._taken_in_groups:
             return
         try:
-            ephemeral = ephemeral_ports()
+            ephemeral = read_ephemeral_port_range()
         except OSError as error:
             log.warning("ports_not_looked_at", reason=str(error))
             ephemeral = range(0)
         self._taken_in_groups = taken
         self._lasting_in_groups = frozenset(port for port in taken if port.host_port not in ephemeral)
-        self._publish_taken()
+        self._update_taken_ports()
 
-    def _publish_taken(self) -> None:
+    def _update_taken_ports(self) -> None:
         self.taken = self._taken_singles | self._taken_in_groups
         lasting = self._taken_singles | self._lasting_in_groups
         self.taken_for_good = frozenset(port for port in lasting if port.address != ALL_IPV6)
@@ -540,7 +547,7 @@ def _has_gateway_socket(frontend: Frontend) -> bool:
     return not isinstance(frontend, PublishedPort) or frontend.address not in ("", ALL_IPV6)
 
 
-def _gateway(overlay: LocalOverlay | None) -> str:
+def _get_gateway_address(overlay: LocalOverlay | None) -> str:
     return "" if overlay is None else overlay.gateway
 
 

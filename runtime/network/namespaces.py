@@ -15,7 +15,7 @@ T = TypeVar("T")
 _CLONE_NEWNET = 0x40000000
 
 
-def in_network_of(pid: int, work: Callable[[], T]) -> T:
+def run_in_netns_of(pid: int, work: Callable[[], T]) -> T:
     """Call `work` in the network namespace of a process, and return its result. Blocks briefly. Raises OSError.
 
     Sockets that `work` opens stay in that namespace. Only root may enter it.
@@ -41,8 +41,8 @@ def in_network_of(pid: int, work: Callable[[], T]) -> T:
     return results[0]
 
 
-def in_new_network(work: Callable[[], T]) -> T:
-    """Like `in_network_of`, but in a new namespace, which lasts as long as the sockets that `work` opens."""
+def run_in_new_netns(work: Callable[[], T]) -> T:
+    """Like `run_in_netns_of`, but in a new namespace, which lasts as long as the sockets that `work` opens."""
 
     def enter() -> T:
         if load_libc().unshare(_CLONE_NEWNET) != 0:

@@ -6,7 +6,15 @@ import os
 import socket
 from contextlib import suppress
 
-from runtime.network.netlink_messages import DONE, DUMP, DUMP_INTERRUPTED, ERROR, error_code, flagged_messages, message
+from runtime.network.netlink_messages import (
+    DONE,
+    DUMP,
+    DUMP_INTERRUPTED,
+    ERROR,
+    error_code,
+    message,
+    parse_messages_with_flags,
+)
 
 _SOL_NETLINK, _STRICT = 270, 12
 _READ_BYTES = 256 * 1024
@@ -23,10 +31,10 @@ def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
         # NETLINK_GET_STRICT_CHK makes the kernel filter by the request's fields. Kernels before 4.20 dump everything.
         with suppress(OSError):
             kernel.setsockopt(_SOL_NETLINK, _STRICT, 1)
-        return dump_through(kernel, kind, body)
+        return dump_over_socket(kernel, kind, body)
 
 
-def dump_through(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
+def dump_over_socket(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
     """Like `dump`, but over an already open socket."""
     request = message(kind, body, DUMP)
     bodies: list[bytes] = []
@@ -43,7 +51,7 @@ def _read_responses(kernel: socket.socket) -> tuple[list[bytes], bool]:
     bodies: list[bytes] = []
     interrupted = False
     while True:
-        for kind, flags, body in flagged_messages(kernel.recv(_READ_BYTES)):
+        for kind, flags, body in parse_messages_with_flags(kernel.recv(_READ_BYTES)):
             interrupted = interrupted or bool(flags & DUMP_INTERRUPTED)
             if kind == DONE:
                 return bodies, interrupted

@@ -32,32 +32,32 @@ def message(kind: int, body: bytes, flags: int = 0, number: int = 0) -> bytes:
     return HEADER.pack(HEADER.size + len(body), kind, flags | _REQUEST, number, 0) + body
 
 
-def attribute(kind: int, value: bytes) -> bytes:
+def encode_attribute(kind: int, value: bytes) -> bytes:
     """Encode an attribute. Raises AttributeTooLong."""
     if ATTRIBUTE.size + len(value) > _MAX_ATTRIBUTE_BYTES:
         raise AttributeTooLong(f"expected at most {_MAX_ATTRIBUTE_BYTES} bytes in a netlink attribute")
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def nested(kind: int, *inner: bytes) -> bytes:
-    return attribute(kind | NESTED, b"".join(inner))
+def encode_nested(kind: int, *inner: bytes) -> bytes:
+    return encode_attribute(kind | NESTED, b"".join(inner))
 
 
-def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def parse_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the type and body of each message in `data`, stopping after a truncated message."""
-    for kind, _, body in flagged_messages(data):
+    for kind, _, body in parse_messages_with_flags(data):
         yield kind, body
 
 
-def flagged_messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+def parse_messages_with_flags(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield the type, flags and body of each message."""
-    for (_, kind, flags, _, _), body in _split(data, HEADER):
+    for (_, kind, flags, _, _), body in _split_length_prefixed(data, HEADER):
         yield kind, flags, body
 
 
-def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def parse_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the type and value of each attribute."""
-    for (_, kind), value in _split(data, ATTRIBUTE):
+    for (_, kind), value in _split_length_prefixed(data, ATTRIBUTE):
         yield kind, value
 
 
@@ -66,7 +66,7 @@ def error_code(body: bytes) -> int:
     return -int(struct.unpack_from("=i", body)[0])
 
 
-def _split(data: bytes, header: struct.Struct) -> Iterator[tuple[tuple[Any, ...], bytes]]:
+def _split_length_prefixed(data: bytes, header: struct.Struct) -> Iterator[tuple[tuple[Any, ...], bytes]]:
     """Split `data` into units that start with `header`, whose first field is the unit's length."""
     offset = 0
     while offset + header.size <= len(data):

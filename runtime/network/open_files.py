@@ -30,7 +30,7 @@ class FileBudget:
             raise OSError(errno.EMFILE, f"the daemon's limit of {limit} open files is too low")
         self.used += count
 
-    def give_back(self, count: int) -> None:
+    def release(self, count: int) -> None:
         self.used -= count
 
     def _limit(self) -> int:

@@ -44,7 +44,7 @@ def find_allowed_clients(state: State, backends: Sequence[Backend]) -> AllowedCl
     }
     admitted: frozenset[str] | None = None
     for task, backend in targets.values():
-        found = _admitted(state, policies, addresses, task, backend.container_port)
+        found = _find_ingress_addresses(state, policies, addresses, task, backend.container_port)
         admitted = found if admitted is None else admitted if found is None else admitted & found
     closed = [policy.selector for policy in policies if policy.closes("egress")]
     return AllowedClients(
@@ -70,7 +70,7 @@ def find_allowed_clients(state: State, backends: Sequence[Backend]) -> AllowedCl
     )
 
 
-def _admitted(
+def _find_ingress_addresses(
     state: State, policies: Iterable[NetworkPolicy], addresses: ContainerAddresses, task: Task, port: int
 ) -> frozenset[str] | None:
     selecting = [policy for policy in policies if policy.closes("ingress") and state.selects(policy.selector, task)]
@@ -83,7 +83,7 @@ def _admitted(
         if not rule.peers:
             return None
         for peer in rule.peers:
-            admitted.update(map(str, _read_block(peer)))
+            admitted.update(map(str, _parse_ip_block(peer)))
             admitted.update(addresses.selected_by(peer.selector) if peer.selector is not None else [])
     return frozenset(admitted)
 
@@ -126,7 +126,7 @@ class PolicyCheck:
         target = state.tasks.get(backend.task_id)
         if isinstance(frontend, ServiceAddress) and not self._share_network(state, client, target):
             return False
-        if not backend.node_id and self._may_be_internal(state, client):
+        if not backend.node_id and self._may_be_internal_only_client(state, client):
             return False
         if not state.network_policies:
             return True
@@ -135,7 +135,7 @@ class PolicyCheck:
         self._index(state)
         policies = self._policies
         source, protocol, port = self._by_address.get(client), frontend.protocol, backend.container_port
-        sources = self._list_starting(state, client) if source is None else [source]
+        sources = self._list_tasks_awaiting_address(state, client) if source is None else [source]
         remote = target, backend.address
         if not all(_is_permitted(state, policies, "egress", each, remote, protocol, port) for each in sources):
             return False
@@ -148,7 +148,7 @@ class PolicyCheck:
             self._policies = [policy.everywhere for policy in state.network_policies.values()]
         self._indexed = state
 
-    def _may_be_internal(self, state: State, client: str) -> bool:
+    def _may_be_internal_only_client(self, state: State, client: str) -> bool:
         """Return whether `client` might be a container that is not allowed to reach anything outside the cluster."""
         self._index(state)
         if (source := self._by_address.get(client)) is not None:
@@ -156,7 +156,7 @@ class PolicyCheck:
         elif _is_link_local(client):
             sources = [task for task in state.list_node_tasks(self._node_id) if not task.is_ended_attempt]
         else:
-            sources = self._list_starting(state, client)
+            sources = self._list_tasks_awaiting_address(state, client)
         isolations = (state.find_isolation(state.resolve_spec(task)) for task in sources)
         return any(each is not None and each.internal for each in isolations)
 
@@ -169,7 +169,7 @@ class PolicyCheck:
         """
         other = None if target is None else state.find_isolation(state.resolve_spec(target))
         source = next((task for task in state.list_node_tasks(self._node_id) if task.addresses[0] == client), None)
-        sources = self._list_starting(state, client) if source is None else [source]
+        sources = self._list_tasks_awaiting_address(state, client) if source is None else [source]
         possible = [own for task in sources if (own := state.find_isolation(state.resolve_spec(task))) is not None]
         if other is None:
             return not any(own.internal if target is None else own.sealed for own in possible)
@@ -177,7 +177,7 @@ class PolicyCheck:
             return False
         return all(own.may_connect(other) for own in possible)
 
-    def _list_starting(self, state: State, client: str) -> list[Task]:
+    def _list_tasks_awaiting_address(self, state: State, client: str) -> list[Task]:
         """Return this node's starting tasks, any of which might own the still unknown address `client`."""
         node = state.nodes.get(self._node_id)
         subnets = () if node is None else (node.subnet, node.subnet6)
@@ -225,10 +225,10 @@ def _is_permitted(
 def _matches_peer(state: State, peer: Peer, task: Task | None, address: str) -> bool:
     if peer.selector is not None:
         return task is not None and state.selects(peer.selector, task)
-    return any(ipaddress.ip_address(address) in network for network in _read_block(peer))
+    return any(ipaddress.ip_address(address) in network for network in _parse_ip_block(peer))
 
 
-def _read_block(peer: Peer) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+def _parse_ip_block(peer: Peer) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
     """Parse a policy peer's IP block. An invalid range allows nobody, as in the kernel's rules, which report it."""
     try:
         return [] if peer.ip_block is None else [parse_range(peer.ip_block)]

@@ -63,9 +63,11 @@ class PortGroups:
         self._served: dict[PortGroup, _ServedGroup] = {}
         self._published: dict[BindTarget, list[_ServedGroup]] = {}
         self._last_report: tuple[list[ClosedPortSet], frozenset[PublishedPort]] = [], frozenset()
-        self.sockets = GroupSockets(bind_address, files, backoff, ready=self._take, report=self._report)
+        self.sockets = GroupSockets(
+            bind_address, files, backoff, ready=self._handle_ready_socket, report=self._report_closed_ports
+        )
 
-    def take_redirected(self, group: PortGroup, gateway: socket.socket) -> None:
+    def handle_redirected_socket(self, group: PortGroup, gateway: socket.socket) -> None:
         """Accept one connection or datagram from the socket to which the kernel redirects all ports of `group`."""
         if (served := self._served.get(group)) is not None:
             served.proxy.take(gateway)
@@ -102,23 +104,25 @@ class PortGroups:
                 self._published.setdefault((group.protocol, group.first.address), []).append(served)
             if served.has_ipv6:
                 self._published.setdefault((group.protocol, ALL_IPV6), []).append(served)
-        self.sockets.want({place: _numbers(groups) for place, groups in self._published.items()})
+        self.sockets.set_desired_ports(
+            {place: _collect_port_numbers(groups) for place, groups in self._published.items()}
+        )
 
     async def run(self) -> None:
         """Keep the groups' sockets open and serve them, until cancelled."""
         try:
             await self.sockets.run()
         finally:
-            self._report([], frozenset())
+            self._report_closed_ports([], frozenset())
 
-    def _take(self, port: PublishedPort, ready: socket.socket) -> None:
+    def _handle_ready_socket(self, port: PublishedPort, ready: socket.socket) -> None:
         """Pass a ready socket to its group's proxy. A port in no group is ignored, since it is about to be closed."""
         for served in self._published.get((port.protocol, port.address), ()):
             if port.host_port in served.proxy.group.numbers:
                 served.proxy.take(ready, port.host_port)
                 return
 
-    def _report(self, closed: list[ClosedPortSet], taken: frozenset[PublishedPort]) -> None:
+    def _report_closed_ports(self, closed: list[ClosedPortSet], taken: frozenset[PublishedPort]) -> None:
         """Log and report the ports that could not be opened.
 
         A port without a socket is not a problem if the kernel redirects it, unless another program listens on it.
@@ -131,18 +135,22 @@ class PortGroups:
         self._last_report = closed, taken
         self._set_taken(taken)
         if self._closed is not None:
-            self._closed.failed_in_groups(part for ports in closed for part in self._unreachable(ports, taken))
+            self._closed.set_group_failures(
+                part for ports in closed for part in self._select_unreachable_ports(ports, taken)
+            )
 
-    def _unreachable(self, ports: ClosedPortSet, taken: Iterable[PublishedPort]) -> list[ClosedPortSet]:
+    def _select_unreachable_ports(self, ports: ClosedPortSet, taken: Iterable[PublishedPort]) -> list[ClosedPortSet]:
         if ports.place[1] == ALL_IPV6:
             return [ports]
         held = ports.numbers & {port.host_port for port in taken if (port.protocol, port.address) == ports.place}
-        redirected = _numbers(served for served in self._published.get(ports.place, ()) if served.in_kernel)
+        redirected = _collect_port_numbers(
+            served for served in self._published.get(ports.place, ()) if served.in_kernel
+        )
         closed_set = partial(ClosedPortSet, ports.place)
         if ports.errno == errno.EADDRINUSE:
             return [closed_set(ports.errno, held | (ports.numbers - redirected))]
         return [closed_set(errno.EADDRINUSE, held), closed_set(ports.errno, ports.numbers - redirected - held)]
 
 
-def _numbers(groups: Iterable[_ServedGroup]) -> frozenset[int]:
+def _collect_port_numbers(groups: Iterable[_ServedGroup]) -> frozenset[int]:
     return frozenset().union(*(served.proxy.group.numbers for served in groups))

@@ -50,7 +50,7 @@ _Destination = tuple[_PortOffsets, ServicePort | None, Exposure]
 _DEFAULT_EXPOSURE = Exposure()
 
 
-class LaidOutPort(Struct, frozen=True):
+class FrontendMapping(Struct, frozen=True):
     """A frontend together with the ports that it forwards to.
 
     Attributes:
@@ -64,7 +64,7 @@ class LaidOutPort(Struct, frozen=True):
     exposure: Exposure = _DEFAULT_EXPOSURE
 
 
-class _Targets:
+class _ContainerPortIndex:
     """An index of one app spec's container ports, by the service ports and published ports that forward to them."""
 
     def __init__(self, app: App, spec: AppSpec) -> None:
@@ -77,7 +77,7 @@ class _Targets:
 
     def read(self, service: Service) -> Steps[None]:
         app, spec = self.app, self._spec
-        own = app.ports_in(service.name, spec)
+        own = app.list_service_ports(service.name, spec)
         for piece in split_work(own):
             for port in piece:
                 self.in_service.setdefault((port.number_in_service, port.protocol), port.container_port)
@@ -85,9 +85,9 @@ class _Targets:
         if any(isinstance(port.target, str) for port in service.ports):
             self._named = {(port.name, port.protocol): port.container_port for port in spec.ports if port.name}
         if spec is not app.spec:
-            yield from self._read_outdated(app.ports_in(service.name, app.spec))
+            yield from self._index_outdated_ports(app.list_service_ports(service.name, app.spec))
 
-    def _read_outdated(self, present: Sequence[Port]) -> Steps[None]:
+    def _index_outdated_ports(self, present: Sequence[Port]) -> Steps[None]:
         """Index the ports of an outdated revision.
 
         If a deployment has added a service port, that port forwards to the container port given in the app's current
@@ -123,18 +123,18 @@ class _Targets:
         return target if isinstance(target, int) else self._named.get((target, port.protocol))
 
 
-def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOutPort]]:
+def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[FrontendMapping]]:
     """Return all frontends of `service`. `variants` must include each of its apps with that app's current spec.
 
     A port published by an app forwards to that app's replicas. The virtual address and the ports published by the
     service itself forward to the replicas of all its apps and to its external endpoints.
     """
-    targets = [_Targets(*variant) for variant in variants]
+    targets = [_ContainerPortIndex(*variant) for variant in variants]
     for each in targets:
         yield from each.read(service)
     leads: dict[_Key, _Destination] = {}
     for app in (app for app, spec in variants if spec is app.spec):
-        for piece in split_work(app.ports_in(service.name, app.spec), weight=len(targets)):
+        for piece in split_work(app.list_service_ports(service.name, app.spec), weight=len(targets)):
             for port in piece:
                 _add_app_port(leads, service, app, port, targets)
             yield
@@ -142,28 +142,28 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[LaidOut
         for service_port in service_ports:
             _add_service_port(leads, service, service_port, targets)
         yield
-    return (yield from _group(leads))
+    return (yield from _group_similar_ports(leads))
 
 
 def _add_app_port(
-    leads: dict[_Key, _Destination], service: Service, app: App, port: Port, targets: Sequence[_Targets]
+    leads: dict[_Key, _Destination], service: Service, app: App, port: Port, targets: Sequence[_ContainerPortIndex]
 ) -> None:
-    if (published := port.published) is not None and _may_open(app, published):
+    if (published := port.published) is not None and _has_valid_host_address(app, published):
         found = [each.find_published(port, published) if each.app is app else None for each in targets]
         exposure = Exposure(is_local=port.mode == "host", is_ipv4_only=port.host_address == ALL_IPV4)
-        lead = _shifts(found, published.host_port), None, exposure
+        lead = _compute_port_offsets(found, published.host_port), None, exposure
         leads[False, published.address, port.protocol, published.host_port] = lead
     number = port.number_in_service
     key = True, service.virtual_ip, port.protocol, number
     if service.virtual_ip and key not in leads:
         leads[key] = (
-            _shifts([each.in_service.get((number, port.protocol)) for each in targets], number),
+            _compute_port_offsets([each.in_service.get((number, port.protocol)) for each in targets], number),
             None,
             _DEFAULT_EXPOSURE,
         )
 
 
-def _may_open(app: App, published: PublishedPort) -> bool:
+def _has_valid_host_address(app: App, published: PublishedPort) -> bool:
     """Return whether the port's host address is valid.
 
     A stored spec may have an address that API validation now rejects. Such a port stays closed, and the error is
@@ -178,41 +178,45 @@ def _may_open(app: App, published: PublishedPort) -> bool:
 
 
 def _add_service_port(
-    leads: dict[_Key, _Destination], service: Service, port: ServicePort, targets: Sequence[_Targets]
+    leads: dict[_Key, _Destination], service: Service, port: ServicePort, targets: Sequence[_ContainerPortIndex]
 ) -> None:
     found = [each.find_target(port) for each in targets]
     external = port if service.endpoints else None
     if port.host_port is not None:
         exposure = Exposure(is_local=port.mode == "host")
-        leads[False, "", port.protocol, port.host_port] = _shifts(found, port.host_port), external, exposure
+        leads[False, "", port.protocol, port.host_port] = (
+            _compute_port_offsets(found, port.host_port),
+            external,
+            exposure,
+        )
     if service.virtual_ip:
         leads[True, service.virtual_ip, port.protocol, port.port] = (
-            _shifts(found, port.port),
+            _compute_port_offsets(found, port.port),
             external,
             _DEFAULT_EXPOSURE,
         )
 
 
-def _shifts(container_ports: Sequence[int | None], number: int) -> _PortOffsets:
+def _compute_port_offsets(container_ports: Sequence[int | None], number: int) -> _PortOffsets:
     return tuple([None if port is None else port - number for port in container_ports])
 
 
-def _group(leads: dict[_Key, _Destination]) -> Steps[list[LaidOutPort]]:
+def _group_similar_ports(leads: dict[_Key, _Destination]) -> Steps[list[FrontendMapping]]:
     alike: dict[tuple[bool, str, str, _Destination], list[int]] = {}
     for piece in split_work(leads.items()):
         for (is_virtual, address, protocol, number), lead in piece:
             alike.setdefault((is_virtual, address, protocol, lead), []).append(number)
         yield
-    layout: list[LaidOutPort] = []
-    for laid_out in split_work(port for key, numbers in alike.items() for port in _frontends(*key, numbers)):
+    layout: list[FrontendMapping] = []
+    for laid_out in split_work(port for key, numbers in alike.items() for port in _make_frontends(*key, numbers)):
         layout += laid_out
         yield
     return layout
 
 
-def _frontends(
+def _make_frontends(
     is_virtual: bool, address: str, protocol: str, lead: _Destination, numbers: list[int]
-) -> Iterator[LaidOutPort]:
+) -> Iterator[FrontendMapping]:
     shifts, external, exposure = lead
     is_group = len(numbers) >= MIN_GROUP_PORTS
     for number in [min(numbers)] if is_group else numbers:
@@ -220,4 +224,4 @@ def _frontends(
             ServiceAddress(address, number, protocol) if is_virtual else PublishedPort(number, protocol, address)
         )
         targets = tuple(None if shift is None else number + shift for shift in shifts)
-        yield LaidOutPort(PortGroup(first, frozenset(numbers)) if is_group else first, targets, external, exposure)
+        yield FrontendMapping(PortGroup(first, frozenset(numbers)) if is_group else first, targets, external, exposure)

@@ -20,7 +20,7 @@ from consensus.model.published_port import PublishedPort
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on
+from runtime.network.host_ports import PROC, ports_listened_on, read_ephemeral_port_range
 from runtime.network.mesh import Mesh
 from runtime.node.reporter import NodeReporter
 
@@ -37,7 +37,7 @@ def ports_in_use(bind: str, proc: Path = PROC) -> frozenset[PublishedPort]:
     The kernel's ephemeral ports (ip_local_port_range) are omitted: they are short-lived, and a collision is detected
     when the port is opened. Raises OSError.
     """
-    ephemeral = ephemeral_ports(proc)
+    ephemeral = read_ephemeral_port_range(proc)
     return frozenset(
         PublishedPort(number, protocol)
         for protocol in ("tcp", "udp")
@@ -71,10 +71,10 @@ class PortReporter:
         self._report: tuple[HostPort, ...] = ()
 
         def due(node: Node) -> ReportPorts | None:
-            taken = self._taken()
+            taken = self._list_taken_ports()
             return None if node.taken_ports == taken else self._make_report(taken=taken)
 
-        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._changed)
+        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._wait_for_change_or_scan)
         self._proposer = proposer
         self._make_report = partial(ReportPorts, node_id, boot_id=boot_id)
         self._scanning = trio.Lock()
@@ -87,9 +87,9 @@ class PortReporter:
     async def refresh(self) -> None:
         """Scan now, and wait until the result has been committed to the cluster state."""
         await self._rescan()
-        await retry_until_committed(self._proposer, self._make_report(taken=self._taken()))
+        await retry_until_committed(self._proposer, self._make_report(taken=self._list_taken_ports()))
 
-    def _taken(self) -> tuple[HostPort, ...]:
+    def _list_taken_ports(self) -> tuple[HostPort, ...]:
         inputs = taken, foreign = self._mesh.taken_for_good, self.foreign_ports
         if inputs != self._inputs:
             # Ports that an app publishes come first: they matter most if the report is cut off.
@@ -97,7 +97,7 @@ class PortReporter:
             self._inputs, self._report = inputs, tuple(sorted(HostPort(p.host_port, p.protocol) for p in ports))
         return self._report
 
-    async def _changed(self) -> None:
+    async def _wait_for_change_or_scan(self) -> None:
         """Wait until the mesh's set of occupied ports changes, or until the next periodic scan has finished."""
         with trio.move_on_after(self._scan_interval_s):
             await self._mesh.taken_changed()
@@ -106,12 +106,14 @@ class PortReporter:
 
     async def _rescan(self) -> None:
         # Sockets may be opened and closed during the scan.
-        before = self._mesh.own_numbers()
+        before = self._mesh.list_own_port_numbers()
         try:
             async with self._scanning:
                 in_use = await trio.to_thread.run_sync(self._scan)
         except OSError as error:
             log.warning("ports_not_looked_at", reason=str(error))
         else:
-            own = {protocol: numbers | before[protocol] for protocol, numbers in self._mesh.own_numbers().items()}
+            own = {
+                protocol: numbers | before[protocol] for protocol, numbers in self._mesh.list_own_port_numbers().items()
+            }
             self.foreign_ports = frozenset(port for port in in_use if port.host_port not in own[port.protocol])

@@ -17,11 +17,13 @@ _ALL = ipaddress.IPv6Address("::")
 """The IPv6 wildcard address. As a bind address, it covers both IPv4 and IPv6."""
 
 
-def _any(port: int) -> bool:
+def _accept_any_port(port: int) -> bool:
     return True
 
 
-def listening_tcp(lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _any) -> Iterator[PublishedPort]:
+def parse_listening_tcp_ports(
+    lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _accept_any_port
+) -> Iterator[PublishedPort]:
     """Yield the listening TCP ports that conflict with binding to `bind`.
 
     `lines` are the lines of /proc/net/tcp or tcp6, without the header. Ports for which `matters` is false are skipped,
@@ -32,15 +34,17 @@ def listening_tcp(lines: Iterable[str], bind: str, matters: Callable[[int], bool
         if state != _LISTEN:
             return
         if matters(int(local[-4:], 16)):
-            yield from _conflicts(local, bind, "tcp")
+            yield from _yield_port_if_conflicting(local, bind, "tcp")
 
 
-def listening_udp(lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _any) -> Iterator[PublishedPort]:
-    """Like `listening_tcp`, but for the lines of /proc/net/udp or udp6."""
+def parse_listening_udp_ports(
+    lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _accept_any_port
+) -> Iterator[PublishedPort]:
+    """Like `parse_listening_tcp_ports`, but for the lines of /proc/net/udp or udp6."""
     for line in lines:
         _, local, _, state, *_ = line.split()
         if state == _UNCONNECTED and matters(int(local[-4:], 16)):
-            yield from _conflicts(local, bind, "udp")
+            yield from _yield_port_if_conflicting(local, bind, "udp")
 
 
 def list_listeners(
@@ -54,7 +58,7 @@ def list_listeners(
             yield _address(address), int(port, 16), int(inode)
 
 
-def _conflicts(local: str, bind: str, protocol: str) -> Iterator[PublishedPort]:
+def _yield_port_if_conflicting(local: str, bind: str, protocol: str) -> Iterator[PublishedPort]:
     """Yield the socket's port if its local address conflicts with binding to `bind`.
 
     A socket bound to one address leaves its port free on other addresses, but not on the wildcard address.

@@ -13,7 +13,7 @@ _VERSION_PROXY = 0x21
 _STREAM_V4, _STREAM_V6 = 0x11, 0x21
 
 
-def header(client: tuple[str, int], server: tuple[str, int]) -> bytes:
+def encode_header(client: tuple[str, int], server: tuple[str, int]) -> bytes:
     """Return the header to send at the start of a TCP connection, with the client's source and target addresses."""
     source, target = ipaddress.ip_address(client[0].split("%")[0]), ipaddress.ip_address(server[0].split("%")[0])
     if source.version != target.version:

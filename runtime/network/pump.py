@@ -21,7 +21,7 @@ class ByteStream(Protocol):
     async def aclose(self) -> None: ...
 
 
-class SocketBytes:
+class SocketByteStream:
     """An adapter that presents a trio socket stream as a `ByteStream`."""
 
     def __init__(self, stream: trio.SocketStream) -> None:

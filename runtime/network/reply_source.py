@@ -18,14 +18,14 @@ ANCILLARY_BYTES = socket.CMSG_SPACE(20)
 Ancillary = tuple[tuple[int, int, bytes], ...]
 
 
-def report_option(family: int) -> tuple[int, int, int]:
+def get_pktinfo_option(family: int) -> tuple[int, int, int]:
     """Return the `setsockopt` arguments that make a socket report each datagram's destination address."""
     if family == socket.AF_INET6:
         return socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1
     return socket.IPPROTO_IP, _IP_PKTINFO, 1
 
 
-def choose(received: Iterable[tuple[int, int, bytes]]) -> Ancillary:
+def make_reply_ancillary(received: Iterable[tuple[int, int, bytes]]) -> Ancillary:
     """Return the ancillary data for replies to a datagram, given the ancillary data that it was received with."""
     for level, kind, data in received:
         if (level, kind) == (socket.IPPROTO_IP, _IP_PKTINFO):

@@ -28,7 +28,7 @@ _INPUT_TABLES = (
 )
 
 
-def select_inputs(state: State) -> dict[str, object]:
+def select_route_input_tables(state: State) -> dict[str, object]:
     """Return the state tables that routes and nftables rules are derived from, by name."""
     return state.select(*_INPUT_TABLES)
 
@@ -56,11 +56,11 @@ class RouteTable:
         before, self._state = self._state, state
         changed: set[Frontend] = set()
         for name in list_affected_services(before, state, touched_apps) | self._services.failed:
-            changed |= yield from self._recompute(name)
+            changed |= yield from self._recompute_service_routes(name)
             yield
         return changed
 
-    def _recompute(self, name: str) -> Steps[set[Frontend]]:
+    def _recompute_service_routes(self, name: str) -> Steps[set[Frontend]]:
         service = self._state.services.get(name)
         old = self._by_service.pop(name, {})
         router = self._routers.pop(name, None) or ServiceRouter()
@@ -88,20 +88,20 @@ class RouteTable:
 
 def list_affected_services(before: State, state: State, touched_apps: Iterable[str]) -> set[str]:
     """Return the names of services whose routes may have changed. `touched_apps` were written since `before`."""
-    if have_serving_nodes_changed(before, state) or _get_basis(before) != _get_basis(state):
+    if have_serving_nodes_changed(before, state) or _get_global_route_inputs(before) != _get_global_route_inputs(state):
         return {*before.services, *state.services}
     names = set(state.services.diff(before.services))
-    for app in {*touched_apps, *list_deployed_apps(before, state)}:
+    for app in {*touched_apps, *list_apps_with_changed_deploys(before, state)}:
         names.update(*(known.service_names for s in (before, state) if (known := s.apps.get(app)) is not None))
     return names
 
 
-def _get_basis(state: State) -> tuple[int, tuple[str, ...]]:
+def _get_global_route_inputs(state: State) -> tuple[int, tuple[str, ...]]:
     """Return the feature level and the overlay's address ranges, on which all routes depend."""
     return state.feature_level, () if state.cluster is None else state.cluster.network.ranges
 
 
-def list_deployed_apps(before: State, state: State) -> list[str]:
+def list_apps_with_changed_deploys(before: State, state: State) -> list[str]:
     """Return the apps whose deployments have changed. A deployment's steps determine how traffic is split."""
     deployments = map(state.deployments.get, state.deployments.diff(before.deployments))
     return [deployment.app for deployment in deployments if deployment is not None]
@@ -114,4 +114,4 @@ def have_serving_nodes_changed(before: State, state: State) -> bool:
 
 def _holds_tasks(state: State, node_id: str) -> bool:
     node = state.nodes.get(node_id)
-    return node is not None and node.holds_tasks
+    return node is not None and node.has_live_tasks

@@ -20,8 +20,8 @@ from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend
 from runtime.network.frontends import ServiceAddress as ServiceAddress
 from runtime.network.nft.literals import encode_address
-from runtime.network.port_layout import Exposure, LaidOutPort, Variant, lay_out
-from runtime.network.weights import weights_of
+from runtime.network.port_layout import Exposure, FrontendMapping, Variant, lay_out
+from runtime.network.weights import compute_weights
 
 
 class Backend(Struct, frozen=True):
@@ -82,7 +82,7 @@ def restrict_to_node(route: Route, node_id: str) -> Route:
     return replace(route, policy=policy, backends=tuple(own), weights=tuple(own.values()))
 
 
-def backend_of(task: Task, container_port: int) -> Backend | None:
+def make_backend(task: Task, container_port: int) -> Backend | None:
     """Return the `Backend` for a container port of `task`, or None while the task has no address."""
     status = task.status
     if task.node_id is None or status.ip_address is None:
@@ -91,7 +91,7 @@ def backend_of(task: Task, container_port: int) -> Backend | None:
     return Backend(task.id, task.node_id, container_port, status.ip_address, port)
 
 
-def balancing_policy(service: Service) -> BalancingPolicy:
+def make_balancing_policy(service: Service) -> BalancingPolicy:
     return BalancingPolicy(
         strategy=service.load_balancing_strategy,
         sticky_s=duration_s(service.session_timeout) if service.session_affinity == "client-ip" else 0.0,
@@ -102,10 +102,10 @@ def balancing_policy(service: Service) -> BalancingPolicy:
     )
 
 
-def shift_backend(state: State, backend: Backend, offset: int) -> Backend | None:
+def offset_backend_port(state: State, backend: Backend, offset: int) -> Backend | None:
     """Return `backend` with its container port increased by `offset`, or None if its replica is gone."""
     task = state.tasks.get(backend.task_id)
-    return None if task is None else backend_of(task, backend.container_port + offset)
+    return None if task is None else make_backend(task, backend.container_port + offset)
 
 
 class ServiceRouter:
@@ -113,7 +113,7 @@ class ServiceRouter:
 
     def __init__(self) -> None:
         self._inputs: object = None
-        self._layout: list[LaidOutPort] = []
+        self._layout: list[FrontendMapping] = []
 
     def route(self, state: State, service: Service) -> Steps[dict[Frontend, Route]]:
         """Return the routes of all frontends of `service`, including frontends without a backend.
@@ -134,7 +134,7 @@ class ServiceRouter:
         if inputs != self._inputs:
             self._layout = yield from lay_out(service, variants)
             self._inputs = inputs
-        policy, routes = balancing_policy(service), {}
+        policy, routes = make_balancing_policy(service), {}
         for piece in split_work(self._layout, weight=4 + len(replicas) + len(service.endpoints)):
             for port in piece:
                 routes[port.frontend] = _build_route(state, service, policy, port, replicas)
@@ -142,7 +142,7 @@ class ServiceRouter:
         return routes
 
 
-def service_routes(state: State, service: Service) -> dict[Frontend, Route]:
+def compute_service_routes(state: State, service: Service) -> dict[Frontend, Route]:
     """Return the routes of all frontends of `service`, computed in one go and without a cache."""
     return run_steps(ServiceRouter().route(state, service))
 
@@ -176,24 +176,24 @@ def _weigh_per_node(state: State, service: Service, tasks: Sequence[Task]) -> li
     by_node: dict[str | None, list[Task]] = {}
     for task in tasks:
         by_node.setdefault(task.node_id, []).append(task)
-    weights = {node_id: iter(weights_of(state, service, own, 0)) for node_id, own in by_node.items()}
+    weights = {node_id: iter(compute_weights(state, service, own, 0)) for node_id, own in by_node.items()}
     return [next(weights[task.node_id]) for task in tasks]
 
 
 def _build_route(
-    state: State, service: Service, policy: BalancingPolicy, port: LaidOutPort, replicas: Sequence[tuple[Task, int]]
+    state: State, service: Service, policy: BalancingPolicy, port: FrontendMapping, replicas: Sequence[tuple[Task, int]]
 ) -> Route:
     reachable = [
         (task, backend)
         for task, variant in replicas
-        if (target := port.targets[variant]) is not None and (backend := backend_of(task, target)) is not None
+        if (target := port.targets[variant]) is not None and (backend := make_backend(task, target)) is not None
     ]
     external = [] if port.external is None else [_external_backend(each, port.external) for each in service.endpoints]
     tasks = [task for task, _ in reachable]
     if port.exposure.is_local:
         weights = (*_weigh_per_node(state, service, tasks), *(0 for _ in external))
     else:
-        weights = weights_of(state, service, tasks, len(external))
+        weights = compute_weights(state, service, tasks, len(external))
     return Route(service.name, policy, (*(backend for _, backend in reachable), *external), weights, port.exposure)
 
 

@@ -12,8 +12,8 @@ import trio
 
 from runtime.network import proxy_protocol
 from runtime.network.balancer import Balancer
-from runtime.network.dial import BROKEN, Dialer, DialFailed
-from runtime.network.pump import SocketBytes, pump
+from runtime.network.dial import CONNECTION_ERRORS, Dialer, DialFailed
+from runtime.network.pump import SocketByteStream, pump
 from runtime.network.routes import Backend, Frontend, ServiceAddress
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.supervision.problems import record_problem
@@ -54,14 +54,14 @@ async def listen_tcp(address: str, port: int) -> list[trio.SocketListener]:
     return [trio.SocketListener(listening)]
 
 
-def original_target(connection: socket.socket | trio.socket.SocketType) -> tuple[str, int]:
+def get_original_destination(connection: socket.socket | trio.socket.SocketType) -> tuple[str, int]:
     """Return the IPv4 address and port that the client dialed before the kernel redirected it. Raises OSError."""
     original = connection.getsockopt(socket.IPPROTO_IP, _ORIGINAL_TARGET, _INTERNET_ADDRESS.size)
     port, address = _INTERNET_ADDRESS.unpack(original)
     return socket.inet_ntoa(address), port
 
 
-class TcpPort:
+class TcpPortProxy:
     """The TCP proxy of one port.
 
     If the port belongs to a port group (a large range), `aim` maps the group's backend to the backend for this port.
@@ -144,13 +144,13 @@ class TcpPort:
                     async with self._dialer.dial(target) as upstream:
                         balancer.record_success(backend, client[0], trio.current_time())
                         if balancer.policy.proxy_protocol:
-                            await upstream.send(proxy_protocol.header(client, server))
-                        await pump(SocketBytes(stream), upstream, broken=BROKEN, idle_s=self._idle_s)
+                            await upstream.send(proxy_protocol.encode_header(client, server))
+                        await pump(SocketByteStream(stream), upstream, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
                         return
             except DialFailed as error:
                 balancer.record_failure(backend, trio.current_time())
                 log.info("mesh_dial_failed", port=str(self._frontend), reason=str(error))
-            except BROKEN as error:
+            except CONNECTION_ERRORS as error:
                 log.info("mesh_connection_broken", port=str(self._frontend), reason=str(error))
                 return
 
@@ -159,7 +159,7 @@ class TcpPort:
         if isinstance(self._frontend, ServiceAddress):
             return self._frontend.virtual_ip, self._frontend.port
         try:
-            return original_target(stream.socket)
+            return get_original_destination(stream.socket)
         except OSError:
             # The connection was not redirected, or uses IPv6.
             own_address: tuple[str, int] = stream.socket.getsockname()

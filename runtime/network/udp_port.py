@@ -15,7 +15,7 @@ import trio
 from runtime.network import reply_source
 from runtime.network.balancer import Balancer
 from runtime.network.datagrams import DATAGRAM_BYTES, exchange
-from runtime.network.dial import BROKEN, Dialer, DialFailed
+from runtime.network.dial import CONNECTION_ERRORS, Dialer, DialFailed
 from runtime.network.routes import Frontend
 from runtime.network.tcp_port import BackendMapper, PolicyPredicate
 from runtime.supervision.error_boundary import catch_and_report
@@ -64,7 +64,7 @@ class UdpClient:
         await self._send(data)
 
 
-class UdpPort:
+class UdpPortProxy:
     """Forwards datagrams for one frontend. Beyond `MAX_CLIENTS` flows, datagrams of new clients are dropped."""
 
     def __init__(
@@ -98,7 +98,7 @@ class UdpPort:
                         await trio.sleep(_RECEIVE_PAUSE_S)
                         continue
                     address = cast("tuple[str, int]", sender)
-                    flow = address, reply_source.choose(target)
+                    flow = address, reply_source.make_reply_ancillary(target)
                     client = self._clients.get(flow)
                     if client is None:
                         if len(self._clients) >= MAX_CLIENTS:
@@ -130,12 +130,12 @@ class UdpPort:
                 with balancer.connected(backend):
                     async with self._dialer.dial_udp(target) as upstream:
                         balancer.record_success(backend, client_ip, trio.current_time())
-                        await exchange(client, upstream, broken=BROKEN, idle_s=self._idle_s)
+                        await exchange(client, upstream, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
                         return client.held is not None
             except DialFailed as error:
                 balancer.record_failure(backend, trio.current_time())
                 log.info("mesh_dial_failed", port=str(self._frontend), reason=str(error))
-            except BROKEN as error:
+            except CONNECTION_ERRORS as error:
                 # The client's next datagram opens another flow.
                 log.info("mesh_flow_ended", port=str(self._frontend), reason=str(error))
                 return False

@@ -10,14 +10,14 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from consensus.model.deployment import Deployment, DeploymentStatus, RequestShare, request_split
+from consensus.model.deployment import Deployment, DeploymentStatus, RequestShare, compute_traffic_split
 from consensus.model.service import Service, Strategy
 from consensus.model.strategy import ABTesting
 from consensus.model.task import Task
 from consensus.store.state import State
 
 
-def weights_of(state: State, service: Service, tasks: Sequence[Task], external_count: int) -> tuple[int, ...]:
+def compute_weights(state: State, service: Service, tasks: Sequence[Task], external_count: int) -> tuple[int, ...]:
     """Return the smallest integer weights for `tasks`, followed by those for the service's external endpoints.
 
     An app's share is its configured weight, or else its number of tasks. During a deployment that splits traffic, the
@@ -27,31 +27,33 @@ def weights_of(state: State, service: Service, tasks: Sequence[Task], external_c
     weighted = service.load_balancing_strategy != Strategy.ROUND_ROBIN
     external = [endpoint.weight if weighted else 1 for endpoint in service.endpoints] if external_count else []
     if not (weighted and service.weights) and not any(task.app in state.changing_apps for task in tasks):
-        return _smallest_integers([*(Fraction(1) for _ in tasks), *map(Fraction, external)])
+        return _scale_to_smallest_integers([*(Fraction(1) for _ in tasks), *map(Fraction, external)])
     task_shares: dict[str, Fraction] = {}
     for app in {task.app for task in tasks}:
         own = [task for task in tasks if task.app == app]
         app_share = service.weights[app] if weighted and app in service.weights else len(own)
-        task_shares |= {task_id: app_share * share for task_id, share in _divide_requests(state, own).items()}
-    return _smallest_integers([*(task_shares[task.id] for task in tasks), *map(Fraction, external)])
+        task_shares |= {task_id: app_share * share for task_id, share in _compute_task_shares(state, own).items()}
+    return _scale_to_smallest_integers([*(task_shares[task.id] for task in tasks), *map(Fraction, external)])
 
 
-def _divide_requests(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]:
+def _compute_task_shares(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]:
     """Return each task's share of its app's requests, by task id."""
     app = state.apps.get(tasks[0].app)
     deployment = None if app is None else state.find_deployment(app)
     if app is None or deployment is None:
         return {task.id: Fraction(1, len(tasks)) for task in tasks}
-    counts, wanted = Counter(task.revision for task in tasks), request_split(app, deployment)
+    counts, wanted = Counter(task.revision for task in tasks), compute_traffic_split(app, deployment)
     losers = _map_losing_variants(state, deployment, set(counts))
-    shares = _withdraw(_split(wanted, counts), losers, counts)
+    shares = _cap_rejected_shares(_compute_revision_shares(wanted, counts), losers, counts)
     if deployment.status is DeploymentStatus.ROLLING_BACK:
         # Using the current counts would raise the limits when a rejected replica becomes ready, or another replica
         # stops.
         then = Counter({each.revision: each.replicas for each in deployment.serving_at_rollback}) or counts
-        before = _withdraw(_split(wanted, then), losers, then)
+        before = _cap_rejected_shares(_compute_revision_shares(wanted, then), losers, then)
         rejected = {*deployment.new_revisions, *losers} - {app.revision}
-        shares = _withdraw(shares, {revision: before.get(revision, Fraction(0)) for revision in rejected}, counts)
+        shares = _cap_rejected_shares(
+            shares, {revision: before.get(revision, Fraction(0)) for revision in rejected}, counts
+        )
     return {task.id: shares[task.revision] / counts[task.revision] for task in tasks}
 
 
@@ -68,7 +70,9 @@ def _map_losing_variants(state: State, deployment: Deployment, revisions: set[in
     }
 
 
-def _withdraw(shares: dict[int, Fraction], limits: Mapping[int, Fraction], counts: Counter[int]) -> dict[int, Fraction]:
+def _cap_rejected_shares(
+    shares: dict[int, Fraction], limits: Mapping[int, Fraction], counts: Counter[int]
+) -> dict[int, Fraction]:
     """Shift traffic away from rejected revisions. `limits` maps each rejected revision to its maximum share.
 
     They get no traffic once at least half of the serving replicas run another revision. Fewer replicas might be
@@ -88,7 +92,7 @@ def _withdraw(shares: dict[int, Fraction], limits: Mapping[int, Fraction], count
     return {revision: kept.get(revision, rest * Fraction(count, others)) for revision, count in counts.items()}
 
 
-def _split(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> dict[int, Fraction]:
+def _compute_revision_shares(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> dict[int, Fraction]:
     """Return each revision's share of the app's requests, summing to 1. `revisions` counts the serving tasks."""
     total = sum(revisions.values())
     even = {revision: Fraction(count, total) for revision, count in revisions.items()}
@@ -108,7 +112,7 @@ def _split(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> 
     return {revision: share / total_share for revision, share in shares.items()} if total_share else even
 
 
-def _smallest_integers(ratios: Sequence[Fraction]) -> tuple[int, ...]:
+def _scale_to_smallest_integers(ratios: Sequence[Fraction]) -> tuple[int, ...]:
     """Scale the ratios to the smallest integers with the same proportions."""
     scale = math.lcm(*(ratio.denominator for ratio in ratios))
     numbers = [int(ratio * scale) for ratio in ratios]

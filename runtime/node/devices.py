@@ -37,16 +37,16 @@ class _DeviceNode(Struct, rename="camel"):
     host_path: str = ""
 
 
-class _Edits(Struct, rename="camel"):
+class _CdiContainerEdits(Struct, rename="camel"):
     device_nodes: list[_DeviceNode] | None = None
 
 
 class _Device(Struct, rename="camel"):
     name: str | int
-    container_edits: _Edits | None = None
+    container_edits: _CdiContainerEdits | None = None
 
 
-class _Spec(Struct, rename="camel"):
+class _CdiSpec(Struct, rename="camel"):
     cdi_version: str
     kind: str
     devices: list[_Device]
@@ -61,24 +61,24 @@ def read_devices(folders: Iterable[str]) -> tuple[dict[str, frozenset[str]], lis
     for folder in folders:
         for path in sorted((*Path(folder).glob("*.json"), *Path(folder).glob("*.yaml"))):
             try:
-                found |= _parse(path)
+                found |= _parse_cdi_file(path)
             except (OSError, ValueError, msgspec.MsgspecError, yaml.YAMLError) as error:
                 problems.append(f"{path}: {error}")
     return found, problems
 
 
-def _parse(path: Path) -> dict[str, frozenset[str]]:
+def _parse_cdi_file(path: Path) -> dict[str, frozenset[str]]:
     data = path.read_bytes()
     is_json = path.suffix == ".json"
     spec = msgspec.convert(
-        msgspec.json.decode(data) if is_json else bounded_yaml.load(data, bounded_yaml.FastLoader), _Spec
+        msgspec.json.decode(data) if is_json else bounded_yaml.load(data, bounded_yaml.FastLoader), _CdiSpec
     )
     found = {}
     for device in spec.devices:
         name = f"{spec.kind}={device.name}"
         if not is_cdi_name(name):
             raise ValueError(f"expected a name such as nvidia.com/gpu=0, got {name[:100]!r}")
-        nodes = (device.container_edits or _Edits()).device_nodes or ()
+        nodes = (device.container_edits or _CdiContainerEdits()).device_nodes or ()
         found[name] = frozenset(node.host_path or node.path for node in nodes)
     return found
 

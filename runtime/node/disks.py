@@ -110,7 +110,7 @@ class DiskWatch:
         while True:
             if self._local and not self._engine_roots and not self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE):
                 self._engine_roots = await self._find_engine_roots()
-            self._full.note(self._disks())
+            self._full.note(self._measure_disks())
             if self._full.message:
                 self._conditions.set(ConditionKind.DISK_FULL, self._full.message)
             else:
@@ -128,7 +128,7 @@ class DiskWatch:
         images = find_image_root(info)
         return () if images is None else (Path(info.data_root or images), images)
 
-    def _disks(self) -> dict[Path, Disk]:
+    def _measure_disks(self) -> dict[Path, Disk]:
         disks: dict[Path, Disk] = {}
         devices: set[int] = set()
         for path in (self._data_dir, *self._engine_roots):

@@ -54,7 +54,7 @@ class OomKills:
 
     def __init__(self, *, look_back: bool, cgroups: Cgroups | None = None, kernel_log: str = "/dev/kmsg") -> None:
         cgroups = cgroups or Cgroups()
-        counter = _CounterV2 if cgroups.is_unified else _CounterV1
+        counter = _CgroupV2OomWatch if cgroups.is_unified else _CounterV1
         self._machine, *self._containers = (counter(cgroups.folder("memory", group)) for group in ("", GROUP, SLICE))
         self._since_s = time.monotonic() - LOOK_BACK_S if look_back else 0.0
         self._log: int | None = None
@@ -96,7 +96,7 @@ class OomKills:
             os.close(self._log)
 
 
-class _CounterV2:
+class _CgroupV2OomWatch:
     """Detects when a cgroup v2 group reaches its own memory limit. The group may be created or removed at any time."""
 
     def __init__(self, folder: Path) -> None:
@@ -119,7 +119,7 @@ class _CounterV2:
 
 
 class _CounterV1:
-    """The cgroup v1 equivalent of `_CounterV2`, which also triggers on the limits of parent groups.
+    """The cgroup v1 equivalent of `_CgroupV2OomWatch`, which also triggers on the limits of parent groups.
 
     Version 1 has no counter, only a notification.
     """

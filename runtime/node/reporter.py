@@ -8,7 +8,7 @@ import trio
 
 from consensus.commands import AnyCommand
 from consensus.model.node import Node
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
@@ -50,7 +50,7 @@ class NodeReporter:
                 await self._fsm.watch.wait_past(index)
             elif (report := self._due(node)) is None:
                 await self._changed()
-            elif (await try_command(self._proposer, report)).is_accepted:
+            elif (await try_propose(self._proposer, report)).is_accepted:
                 backoff.reset()
             else:
                 await trio.sleep(backoff.next_s())

@@ -33,18 +33,18 @@ class FrameReader:
 
         Raises FrameError and the stream's errors.
         """
-        if not await self._fill(_LENGTH_BYTES):
+        if not await self._fill_buffer(_LENGTH_BYTES):
             return None
         size = int.from_bytes(self._buffer[:_LENGTH_BYTES], "big")
         if size > MAX_FRAME_BYTES:
             raise FrameError(f"a frame of {size} bytes; at most {MAX_FRAME_BYTES} are allowed")
-        if not await self._fill(_LENGTH_BYTES + size):
+        if not await self._fill_buffer(_LENGTH_BYTES + size):
             raise FrameError("the stream ended within a frame")
         data = bytes(self._buffer[_LENGTH_BYTES : _LENGTH_BYTES + size])
         del self._buffer[: _LENGTH_BYTES + size]
         return data
 
-    async def _fill(self, size: int) -> bool:
+    async def _fill_buffer(self, size: int) -> bool:
         while len(self._buffer) < size:
             data = await self._stream.receive()
             if not data:

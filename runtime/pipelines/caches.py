@@ -42,7 +42,7 @@ async def trim(pipeline: Pipeline, image: str, place: DockerWorkspace, tools: To
         return
     caches, most = tools.workspaces.caches, memory_bytes(pipeline.spec.cache_config.size)
     try:
-        size, problem = await _measured(
+        size, problem = await _measure_cache_size(
             list(own), caches.mounts(tools.node_id, own), image, place, tools.limits(pipeline.namespace)
         )
         if problem or size > most:
@@ -52,7 +52,7 @@ async def trim(pipeline: Pipeline, image: str, place: DockerWorkspace, tools: To
         await progress.line(f"the cache was not measured: {error}")
 
 
-async def _measured(
+async def _measure_cache_size(
     paths: list[str], mounts: list[dict[str, Any]], image: str, place: DockerWorkspace, limits: StepLimits
 ) -> tuple[int, str]:
     """Measure the directories with ``du``. Returns their size in bytes and "", or 0 and an error message."""

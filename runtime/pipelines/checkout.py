@@ -32,8 +32,8 @@ from consensus.model.urls import without_credentials
 from runtime import oom_scores
 from runtime.outgoing_tls import find_git_ca, provide_ca_file
 from runtime.pipelines import git_urls, lfs
-from runtime.pipelines.deploy_keys import DeployKey, Unreachable, explain_ssh
-from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
+from runtime.pipelines.deploy_keys import DeployKey, Unreachable, make_ssh_error
+from runtime.pipelines.git_urls import CheckoutFailed, check_url, parse_server
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 from runtime.user_urls import Address, UserUrls
 
@@ -79,18 +79,18 @@ _MAX_SUBMODULE_DEPTH = 10
 _LFS_TIMEOUT_S = 60.0
 
 
-class Extras(Struct, frozen=True, kw_only=True):
+class CheckoutOptions(Struct, frozen=True, kw_only=True):
     """Options for whether a checkout includes submodules and Git LFS files."""
 
     submodules: bool = True
     lfs: bool = True
 
 
-_ALL = Extras()
+_ALL = CheckoutOptions()
 
 
 class ExtraFailed(CheckoutFailed):
-    """A submodule or an LFS file could not be fetched. `extra` is the field of `Extras` that would skip it."""
+    """A submodule or an LFS file could not be fetched. `extra` is the field of `CheckoutOptions` that would skip it."""
 
     def __init__(self, extra: str, message: str) -> None:
         super().__init__(message)
@@ -130,7 +130,7 @@ class Repository:
         self._schemes = _PERSONAL_SCHEMES if personal else ("https",) if key is None else ("https", "ssh")
 
     async def check_out(
-        self, branch: str, known: Commit | None, folder: Path, show: Show, extras: Extras = _ALL
+        self, branch: str, known: Commit | None, folder: Path, show: Show, extras: CheckoutOptions = _ALL
     ) -> Commit:
         """Check out a commit into the empty `folder`: the commit or tag `known`, or else the branch's newest commit."""
         tag = "" if known is None else known.tag
@@ -138,14 +138,16 @@ class Repository:
         commit = await self.check_out_ref(named if known is None else known.hash or named, folder, show, extras)
         return msgspec.structs.replace(commit, tag=tag)
 
-    async def check_out_ref(self, ref: str, folder: Path, show: Show, extras: Extras, *, depth: int = 0) -> Commit:
+    async def check_out_ref(
+        self, ref: str, folder: Path, show: Show, extras: CheckoutOptions, *, depth: int = 0
+    ) -> Commit:
         """Check out `ref` (a branch, a tag, a hash or ``HEAD``) into the empty `folder`.
 
         `depth` is this repository's submodule nesting level. Also raises ExtraFailed and OSError.
         """
-        git = partial(self._git, folder, show, {})
+        git = partial(self._run_git, folder, show, {})
         with _git_timeout(TIMEOUT_S):
-            await git("init", "--quiet", "--template=", *_choose_format(ref))
+            await git("init", "--quiet", "--template=", *_choose_object_format(ref))
             try:
                 name = await self._fetch(ref, folder, show)
             except CheckoutFailed as error:
@@ -168,15 +170,17 @@ class Repository:
 
         The patterns have the syntax of ``.gitignore``. Most servers then send no other files. Also raises OSError.
         """
-        git = partial(self._git, folder, _ignore, {})
+        git = partial(self._run_git, folder, _discard_output_line, {})
         with _git_timeout(TIMEOUT_S):
             await git("init", "--quiet", "--template=")
-            await self._run_remote(folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,))
+            await self._run_remote(folder, _discard_output_line, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,))
             hash_ = (await git("rev-parse", "--verify", "FETCH_HEAD^{commit}")).strip()
             await trio.Path(folder / ".git/info").mkdir(exist_ok=True)
             await trio.Path(folder / ".git/info/sparse-checkout").write_text("\n".join(patterns))
             # Git asks the server for the contents only now.
-            await self._connect(folder, _ignore, "-c", "core.sparseCheckout=true", "checkout", "--quiet", hash_)
+            await self._connect(
+                folder, _discard_output_line, "-c", "core.sparseCheckout=true", "checkout", "--quiet", hash_
+            )
         return hash_
 
     async def _fetch(self, ref: str, folder: Path, show: Show) -> str:
@@ -185,26 +189,28 @@ class Repository:
             await self._run_remote(folder, show, *_FETCH, refs=(ref,))
         except CheckoutFailed as error:
             if ref.startswith("refs/heads/") and isinstance(error, RefMissing):
-                raise CheckoutFailed(_describe_missing(ref.removeprefix("refs/heads/"))) from error
+                raise CheckoutFailed(_describe_missing_branch(ref.removeprefix("refs/heads/"))) from error
             if not (re.fullmatch("[0-9a-f]{7,64}", ref) and re.search("unadvertised|find remote ref", str(error))):
                 raise
             # Some servers serve only the tips of branches, and no server resolves short hashes.
             refs = ("refs/heads/*:refs/remotes/origin/*", "refs/tags/*:refs/tags/*")
             await self._run_remote(folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs)
             try:
-                return (await self._git(folder, _ignore, {}, "rev-parse", "--verify", f"{ref}^{{commit}}")).strip()
+                return (
+                    await self._run_git(folder, _discard_output_line, {}, "rev-parse", "--verify", f"{ref}^{{commit}}")
+                ).strip()
             except CheckoutFailed:
                 raise error from None
         return "FETCH_HEAD"
 
-    async def _add_submodules(self, folder: Path, show: Show, extras: Extras, depth: int) -> None:
-        listing = await self._git(folder, show, {}, "ls-files", "--stage", "-z")
+    async def _add_submodules(self, folder: Path, show: Show, extras: CheckoutOptions, depth: int) -> None:
+        listing = await self._run_git(folder, show, {}, "ls-files", "--stage", "-z")
         links = re.findall("(?:^|(?<=\0))160000 ([0-9a-f]+) 0\t([^\0]+)", listing)
         if links and not extras.submodules:
             await show("submodules are left out: their directories are empty")
         if not (links and extras.submodules):
             return
-        settings = await self._read_settings(folder, ".gitmodules", "submodules")
+        settings = await self._read_git_config_file(folder, ".gitmodules", "submodules")
         names = {value: key.removesuffix(".path") for key, value in settings.items() if key.endswith(".path")}
         for hash_, path in links:
             if settings.get(f"{names.get(path)}.update") == "none":
@@ -212,7 +218,7 @@ class Repository:
                 continue
             try:
                 repository = self._open_submodule(settings.get(f"{names.get(path)}.url", ""), depth)
-                place = await trio.to_thread.run_sync(_find_directory, folder, path)
+                place = await trio.to_thread.run_sync(_resolve_checkout_directory, folder, path)
                 await show(f"submodule {path!r}: {hash_}")
                 await repository.check_out_ref(hash_, place, show, extras, depth=depth + 1)
             except CheckoutFailed as error:
@@ -229,7 +235,7 @@ class Repository:
         if depth >= _MAX_SUBMODULE_DEPTH:
             raise CheckoutFailed(f"expected at most {_MAX_SUBMODULE_DEPTH} levels of submodules")
         url = self._choose_protocol(git_urls.resolve_submodule(given, self._url))
-        if find_server(url) != find_server(self._url):
+        if parse_server(url) != parse_server(self._url):
             return Repository(url, "", self._urls, personal=self._personal)
         return Repository(url, self._login, self._urls, personal=self._personal, key=self._key)
 
@@ -240,9 +246,9 @@ class Repository:
         check_url(url, self._schemes)
         return url
 
-    async def _read_settings(self, folder: Path, name: str, extra: str) -> dict[str, str]:
+    async def _read_git_config_file(self, folder: Path, name: str, extra: str) -> dict[str, str]:
         """Parse a git config file in the commit, or return {} if it is missing. Raises ExtraFailed if it is invalid."""
-        git = partial(self._git, folder, _ignore, {})
+        git = partial(self._run_git, folder, _discard_output_line, {})
         if not await git("ls-files", "--", name):
             return {}
         try:
@@ -253,7 +259,7 @@ class Repository:
         return {key: value for key, _, value in (entry.partition("\n") for entry in text.split("\0")[:-1])}
 
     async def _add_lfs_files(self, folder: Path, show: Show, *, wanted: bool) -> None:
-        names = (await self._git(folder, show, {}, "ls-files", "-z", "--", ":(attr:filter=lfs)")).split("\0")[:-1]
+        names = (await self._run_git(folder, show, {}, "ls-files", "-z", "--", ":(attr:filter=lfs)")).split("\0")[:-1]
         if names and not wanted:
             await show("the contents of files in Git LFS are left out")
         if not (names and wanted):
@@ -262,48 +268,52 @@ class Repository:
             pointers = await trio.to_thread.run_sync(lfs.find_pointers, folder, names)
             if pointers:
                 await show(f"Git LFS: getting {sum(pointer.size for pointer in pointers)} bytes")
-                await self._download(pointers, folder)
+                await self._download_lfs_files(pointers, folder)
         except CheckoutFailed as error:
             raise ExtraFailed("lfs", f"Git LFS: {error}") from error
 
-    async def _download(self, pointers: Mapping[lfs.Pointer, Sequence[str]], folder: Path) -> None:
+    async def _download_lfs_files(self, pointers: Mapping[lfs.Pointer, Sequence[str]], folder: Path) -> None:
         link = await self._find_lfs_server(folder)
         schemes = ("https", "http") if self._personal else ("https",)
         check_url(link.href, schemes)
-        if link.header is None and find_server(link.href) == find_server(self._url):
-            link = lfs.Link(link.href, _encode_login(self._login, self._url))
+        if link.header is None and parse_server(link.href) == parse_server(self._url):
+            link = lfs.Link(link.href, _make_auth_headers(self._login, self._url))
         async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=find_git_ca()) as client:
             try:
                 await lfs.LfsServer(client, link, schemes).download(pointers, folder)
             except lfs.LoginNeeded:
                 if link.header or not self._personal:
                     raise
-                link = lfs.Link(link.href, _encode_login(await self._fill_login(link.href, folder), link.href))
+                link = lfs.Link(
+                    link.href, _make_auth_headers(await self._ask_credential_helpers(link.href, folder), link.href)
+                )
                 await lfs.LfsServer(client, link, schemes).download(pointers, folder)
 
     async def _find_lfs_server(self, folder: Path) -> lfs.Link:
-        settings = await self._read_settings(folder, ".lfsconfig", "lfs")
+        settings = await self._read_git_config_file(folder, ".lfsconfig", "lfs")
         given = settings.get("lfs.url") or settings.get("remote.origin.lfsurl") or ""
-        if given and not git_urls.expand_scp(given).startswith("ssh://"):
+        if given and not git_urls.convert_scp_to_ssh_url(given).startswith("ssh://"):
             return lfs.Link(without_credentials(given))
         url = self._choose_protocol(given or self._url)
-        if find_server(url).scheme != "ssh":
+        if parse_server(url).scheme != "ssh":
             return lfs.Link(git_urls.derive_lfs_url(url))
         await self._resolve(url)
-        server, path = git_urls.split_ssh(url)
+        server, path = git_urls.split_ssh_address(url)
         # An alias runs in a shell, with the ssh command that git itself would use.
         alias = 'alias.lfs-login=!eval "${GIT_SSH_COMMAND:-$(git config core.sshCommand || echo ssh)}" \'"$@"\' #'
         command = f"git-lfs-authenticate {shlex.quote(path)} download"
         with _git_timeout(TIMEOUT_S):
-            answer = await self._connect(folder, _ignore, "-c", alias, "lfs-login", *server, command)
+            answer = await self._connect(folder, _discard_output_line, "-c", alias, "lfs-login", *server, command)
         try:
             return msgspec.json.decode(os.fsencode(answer), type=lfs.Link)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise CheckoutFailed(f"the response of git-lfs-authenticate is invalid: {error}") from None
 
-    async def _fill_login(self, url: str, folder: Path) -> str:
+    async def _ask_credential_helpers(self, url: str, folder: Path) -> str:
         """Return the credentials that the user's git credential helpers have for the server of `url`."""
-        text = await self._git(folder, _ignore, {}, "credential", "fill", stdin=f"url={url}\n\n".encode())
+        text = await self._run_git(
+            folder, _discard_output_line, {}, "credential", "fill", stdin=f"url={url}\n\n".encode()
+        )
         found = {key: value for key, _, value in (line.partition("=") for line in text.splitlines())}
         return f"{found.get('username', '')}:{found.get('password', '')}"
 
@@ -319,7 +329,7 @@ class Repository:
         options = ("--tags", "--sort=-version:refname") if tags else ()
         refs = () if tags else (f"refs/heads/{spec.branch}",)
         with _git_timeout(LS_REMOTE_TIMEOUT_S):
-            found = await self._run_remote(folder, _ignore, "ls-remote", *options, refs=refs)
+            found = await self._run_remote(folder, _discard_output_line, "ls-remote", *options, refs=refs)
         lines = (line.partition("\t") for line in os.fsencode(found).decode(errors="replace").split("\n")[:-1])
         hashes = {ref: hash_ for hash_, _, ref in lines}
         for ref, hash_ in hashes.items():
@@ -330,12 +340,14 @@ class Repository:
                 return Commit(hash=hashes.get(ref + _PEELED, hash_), tag=tag)
         if tags:
             raise CheckoutFailed(f"the repository has no tag that matches {', '.join(tags)}")
-        raise CheckoutFailed(_describe_missing(spec.branch))
+        raise CheckoutFailed(_describe_missing_branch(spec.branch))
 
     async def list_branches(self, folder: Path) -> tuple[str, list[str]]:
         """Return the default branch, and all branches. `folder` may be any directory outside of a repository."""
         with _git_timeout(LS_REMOTE_TIMEOUT_S):
-            found = await self._run_remote(folder, _ignore, "ls-remote", "--symref", refs=("HEAD", "refs/heads/*"))
+            found = await self._run_remote(
+                folder, _discard_output_line, "ls-remote", "--symref", refs=("HEAD", "refs/heads/*")
+            )
         text = os.fsencode(found).decode(errors="replace")
         branches = re.findall(r"^[0-9a-f]+\trefs/heads/(.+)$", text, re.MULTILINE)
         if not branches:
@@ -349,10 +361,10 @@ class Repository:
 
         `folder` must be empty.
         """
-        git = partial(self._git, folder, _ignore, {})
+        git = partial(self._run_git, folder, _discard_output_line, {})
         with _git_timeout(TIMEOUT_S):
-            await git("init", "--quiet", "--bare", "--template=", *_choose_format(new))
-            fetch = partial(self._run_remote, folder, _ignore, *_FETCH, "--quiet", "--filter=blob:none")
+            await git("init", "--quiet", "--bare", "--template=", *_choose_object_format(new))
+            fetch = partial(self._run_remote, folder, _discard_output_line, *_FETCH, "--quiet", "--filter=blob:none")
             await fetch(refs=(new,))
             try:
                 await fetch(refs=(old,))
@@ -383,12 +395,12 @@ class Repository:
     async def _connect(self, folder: Path, show: Show, *arguments: str) -> str:
         """Return the output of a git command that connects to the repository's server."""
         if (key := self._key) is None:
-            return await self._git(folder, show, await self._settings(), *arguments)
-        server = find_server(self._url)
+            return await self._run_git(folder, show, await self._make_http_config_env(), *arguments)
+        server = parse_server(self._url)
 
         async def connect(address: Address) -> str:
             async with key.open(str(address), server.port) as variables:
-                return await self._git(folder, show, variables, *arguments)
+                return await self._run_git(folder, show, variables, *arguments)
 
         try:
             *others, last = await self._urls.addresses(server.host, server.port)
@@ -410,13 +422,13 @@ class Repository:
                     timeout_s=LS_REMOTE_TIMEOUT_S, follow_redirects=True, ca_file=find_git_ca()
                 ) as client,
                 client.stream(
-                    "GET", self._url.rstrip("/") + asked, headers=_encode_login(self._login, self._url)
+                    "GET", self._url.rstrip("/") + asked, headers=_make_auth_headers(self._login, self._url)
                 ) as answer,
             ):
                 found = answer.url
         except REQUEST_ERRORS as error:
             raise CheckoutFailed(f"{self._url}: {describe_error(error)}") from error
-        if self._login and not git_urls.keeps_server(self._url, str(found)):
+        if self._login and not git_urls.is_same_server_redirect(self._url, str(found)):
             raise CheckoutFailed(
                 f"the repository has moved to {found.netloc.decode()}: the credentials are only sent to the server in"
                 " the URL"
@@ -425,11 +437,11 @@ class Repository:
             raise CheckoutFailed("the repository has moved to a URL without HTTPS")
         return str(found).removesuffix(asked)
 
-    async def _settings(self) -> dict[str, str]:
+    async def _make_http_config_env(self) -> dict[str, str]:
         """Return git's connection settings as environment variables, which do not show up in process listings."""
         # Otherwise git could follow a redirect to a server that users are not allowed to access.
         settings = {"http.followRedirects": "false"}
-        for name, value in _encode_login(self._login, self._url).items():
+        for name, value in _make_auth_headers(self._login, self._url).items():
             settings["http.extraHeader"] = f"{name}: {value}"
         if resolved := await self._resolve(self._url):
             settings["http.curloptResolve"] = resolved
@@ -445,7 +457,7 @@ class Repository:
 
         Returns a value for `http.curloptResolve` that pins those addresses, or "" if none is needed.
         """
-        server = find_server(url)
+        server = parse_server(url)
         if server.scheme not in self._schemes or not server.host:
             return ""  # Git refuses these.
         try:
@@ -459,7 +471,7 @@ class Repository:
         found = ",".join(f"[{address}]" if address.version == 6 else str(address) for address in addresses)
         return f"{server.host}:{server.port}:{found}"
 
-    async def _git(
+    async def _run_git(
         self, folder: Path, show: Show, settings: Mapping[str, str], *arguments: str, stdin: bytes = b""
     ) -> str:
         """Run a git command and return its output, decoded with the file system encoding."""
@@ -487,11 +499,11 @@ class Repository:
         for line in lines:
             await show(line)
         if done.returncode != 0:
-            raise (self._key and explain_ssh(lines)) or _explain(lines, done.returncode)
+            raise (self._key and make_ssh_error(lines)) or _make_git_error(lines, done.returncode)
         return os.fsdecode(done.stdout)
 
 
-def _find_directory(folder: Path, path: str) -> Path:
+def _resolve_checkout_directory(folder: Path, path: str) -> Path:
     """Return the directory `path` in a checkout. Raises CheckoutFailed if the path contains a symbolic link.
 
     Such a link might lead out of the checkout.
@@ -502,21 +514,21 @@ def _find_directory(folder: Path, path: str) -> Path:
     return place
 
 
-def _choose_format(ref: str) -> list[str]:
+def _choose_object_format(ref: str) -> list[str]:
     """Return the `git init` option that selects SHA-256 if `ref` is a SHA-256 hash, otherwise no options."""
     return [_SHA256] if re.fullmatch("[0-9a-f]{64}", ref) else []
 
 
-def _describe_missing(branch: str) -> str:
+def _describe_missing_branch(branch: str) -> str:
     return f"the repository has no branch {branch}: name its branch with --branch, or in the field `branch`"
 
 
-def _encode_login(login: str, url: str) -> dict[str, str]:
+def _make_auth_headers(login: str, url: str) -> dict[str, str]:
     """Return the HTTP headers that send `login` to the server of `url`, or no headers if it is empty."""
     if not login:
         return {}
     # Most servers accept a token as the password of any user. Bitbucket and GitHub want these.
-    user = "x-token-auth" if find_server(url).host == "bitbucket.org" else "x-access-token"
+    user = "x-token-auth" if parse_server(url).host == "bitbucket.org" else "x-access-token"
     given = login if ":" in login else f"{user}:{login}"
     return {"Authorization": f"Basic {base64.b64encode(given.encode()).decode()}"}
 
@@ -532,7 +544,7 @@ def _git_timeout(seconds: float) -> Iterator[None]:
         raise CheckoutFailed(f"git took longer than {seconds:g} s")
 
 
-async def _ignore(line: str) -> None:
+async def _discard_output_line(line: str) -> None:
     pass
 
 
@@ -553,18 +565,18 @@ def _make_node_environment() -> dict[str, str]:
     }
 
 
-def _explain(lines: list[str], exit_code: int) -> CheckoutFailed:
+def _make_git_error(lines: list[str], exit_code: int) -> CheckoutFailed:
     """Return the error for a git command that failed with the messages `lines`."""
     last = lines[-1] if lines else ""
     if _REDIRECTED.search(last):
         return _Moved(last)
     if "could not read Username" in last or "Authentication failed" in last:
         return _LoginRefused("the repository does not exist, or it requires credentials: set repository_secret")
-    if "find remote ref" in _reason(lines):
-        return RefMissing(_reason(lines))
-    return CheckoutFailed(_reason(lines) or f"git exited with code {exit_code}")
+    if "find remote ref" in _extract_git_error_line(lines):
+        return RefMissing(_extract_git_error_line(lines))
+    return CheckoutFailed(_extract_git_error_line(lines) or f"git exited with code {exit_code}")
 
 
-def _reason(lines: list[str]) -> str:
+def _extract_git_error_line(lines: list[str]) -> str:
     text = next((line for line in lines if line.startswith("fatal: ")), lines[-1] if lines else "")
     return text.removeprefix("fatal: ")

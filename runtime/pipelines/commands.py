@@ -20,7 +20,7 @@ from runtime.pipelines.tools import StepFailed, Tools
 from runtime.tasks.image_pulls import ImageRequest
 
 
-class Commands:
+class CommandStepRunner:
     """Runs the command steps of one attempt of a pipeline run. `env` applies to all steps."""
 
     def __init__(
@@ -64,7 +64,7 @@ class Commands:
         if code is None:
             raise self._progress.failed(f"not finished within {timeout_s:g} s")
         if step.reports_path:
-            await self._evaluate_test_results(await self._reports(place, step.reports_path))
+            await self._evaluate_test_results(await self._read_junit_reports(place, step.reports_path))
         if code:
             raise self._progress.failed(describe_exit_code(code))
 
@@ -72,13 +72,13 @@ class Commands:
         if counts is None:
             return
         self._counts.append(counts)
-        await self._progress.report_tests(junit.total(self._counts))
+        await self._progress.report_tests(junit.sum_counts(self._counts))
         if counts.failed:
             cases = "".join(f"\n  {name}" for name in counts.failures)
             total = counts.failed + counts.passed + counts.skipped
             raise StepFailed(f"{self._progress.step}: {counts.failed} of {total} tests failed{cases}")
 
-    async def _reports(self, place: DockerWorkspace, path: str) -> CaseCounts | None:
+    async def _read_junit_reports(self, place: DockerWorkspace, path: str) -> CaseCounts | None:
         """Read the JUnit reports at `path` and return their total counts, or None if there are none."""
         archive = bytearray()
         try:
@@ -96,4 +96,4 @@ class Commands:
         if not counts:
             await self._progress.line(f"there are no reports at {path}")
             return None
-        return junit.total(counts)
+        return junit.sum_counts(counts)

@@ -70,7 +70,7 @@ def is_private_key(text: str) -> bool:
     return "PRIVATE KEY-----" in text
 
 
-def explain_ssh(lines: Sequence[str]) -> CheckoutFailed | None:
+def make_ssh_error(lines: Sequence[str]) -> CheckoutFailed | None:
     """Return the error for a failed git command's output, or None if the failure is not related to SSH."""
     text = "\n".join(lines)
     if "Host key verification failed" in text:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from consensus.model.pipeline_stack import PipelineStack
 
-TRY_AGAIN = 75
+RETRY_EXIT_CODE = 75
 """The exit code if the cluster did not respond, as during an election: EX_TEMPFAIL of sysexits.h."""
 REASON_PREFIX = "\x1e"
 """The prefix of the output line that says why the deploy failed."""

@@ -19,7 +19,7 @@ class StackDeployer(Protocol):
     Implemented by `hivemind.node.git.stack_deploys.StackDeploys`.
     """
 
-    def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None: ...
+    def check_owner_permissions(self, pipeline: Pipeline, run: PipelineRun) -> None: ...
 
     async def deploy(
         self,

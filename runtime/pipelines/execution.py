@@ -24,8 +24,8 @@ from runtime.engine.docker.workspaces import DockerWorkspaces
 from runtime.engine.errors import EngineError
 from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.pipelines import caches, workspace
-from runtime.pipelines.checkout import ExtraFailed, Extras
-from runtime.pipelines.commands import Commands
+from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed
+from runtime.pipelines.commands import CommandStepRunner
 from runtime.pipelines.deploying import StackDeployer, deploy
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.progress import Progress
@@ -53,9 +53,9 @@ class Execution:
         """
         failure: StepFailed | None = None
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch_disk, nursery.cancel_scope)
+            nursery.start_soon(self._cancel_when_disk_is_full, nursery.cancel_scope)
             try:
-                await self._steps()
+                await self._run_steps()
             except StepFailed as error:
                 failure = error
             nursery.cancel_scope.cancel()
@@ -66,7 +66,7 @@ class Execution:
             # Mask secrets, because the reason is stored in the cluster and sent to external servers.
             raise StepFailed(self._progress.mask_secrets(str(failure)))
 
-    async def _watch_disk(self, steps: trio.CancelScope) -> None:
+    async def _cancel_when_disk_is_full(self, steps: trio.CancelScope) -> None:
         await self._tools.conditions.until(ConditionKind.DISK_FULL)
         self._filled_disk = True
         steps.cancel()
@@ -80,15 +80,15 @@ class Execution:
             except EngineError as error:
                 await self._progress.line(f"the cache was not emptied: {error}")
 
-    async def _steps(self) -> None:
+    async def _run_steps(self) -> None:
         try:
             if self._tools.workspaces is None:
                 raise StepFailed(f"node {self._tools.node_id} has no Docker engine of its own")
             if self._spec.stack_config is not None:
-                self._stacks.check_owner(self._pipeline, self._run)
+                self._stacks.check_owner_permissions(self._pipeline, self._run)
             commit = await self._clone()
             if self._spec.commands:
-                await self._commands(self._tools.workspaces, commit)
+                await self._run_command_steps(self._tools.workspaces, commit)
             await (self._image(commit) if self._spec.stack_config is None else self._deploy_stack(commit))
         except (EngineError, OSError, tarfile.TarError, workspace.ContextInvalid, CheckoutFailed) as error:
             raise StepFailed(f"{self._progress.step}: {error}") from error
@@ -105,7 +105,7 @@ class Execution:
             await progress.begin(CLONE, commit=known)
         place = f"tag {known.tag}" if known is not None and known.tag else f"branch {spec.branch}"
         await progress.line(f"{spec.repository_url}, {place}")
-        extras = Extras(submodules=spec.build_config.submodules, lfs=spec.build_config.lfs)
+        extras = CheckoutOptions(submodules=spec.build_config.submodules, lfs=spec.build_config.lfs)
         try:
             commit = await repository.check_out(spec.branch, known, source, progress.line, extras)
         except ExtraFailed as error:
@@ -118,10 +118,10 @@ class Execution:
         await progress.begin(CLONE, commit=commit)
         return commit
 
-    async def _commands(self, workspaces: DockerWorkspaces, commit: Commit) -> None:
+    async def _run_command_steps(self, workspaces: DockerWorkspaces, commit: Commit) -> None:
         """Run the command steps, and save the resulting workspace files."""
-        env = {"CI": "true", **self._variables(commit), **self._spec.build_config.build_args}
-        commands = Commands(self._pipeline, self._run, self._tools, self._progress, env)
+        env = {"CI": "true", **self._make_commit_variables(commit), **self._spec.build_config.build_args}
+        commands = CommandStepRunner(self._pipeline, self._run, self._tools, self._progress, env)
         first, *others = self._spec.commands
         await self._progress.begin(first.name)
         image = await commands.image_of(first)
@@ -137,7 +137,7 @@ class Execution:
                 await caches.trim(self._pipeline, image, place, self._tools, self._progress)
             await _store(place.read(), self._files)
 
-    def _variables(self, commit: Commit) -> dict[str, str]:
+    def _make_commit_variables(self, commit: Commit) -> dict[str, str]:
         of_branch = "" if commit.tag else self._spec.branch
         return {"COMMIT": commit.hash, "BRANCH": of_branch, "TAG": commit.tag}
 
@@ -150,7 +150,7 @@ class Execution:
         # their replicas.
         await trio.to_thread.run_sync(lambda: shutil.rmtree(checkout / ".git", ignore_errors=True))
         is_superseded = partial(self._is_superseded, commit)
-        variables = {name: value for name, value in self._variables(commit).items() if value}
+        variables = {name: value for name, value in self._make_commit_variables(commit).items() if value}
         await self._stacks.deploy(self._pipeline, self._run, checkout, variables, self._progress, is_superseded)
 
     async def _is_superseded(self, commit: Commit) -> bool:
@@ -176,7 +176,7 @@ class Execution:
             return
         await self._progress.begin(IMAGE)
         image = self._pipeline.name_image(commit)
-        args: dict[str, str | None] = {**self._variables(commit), **options.build_args}
+        args: dict[str, str | None] = {**self._make_commit_variables(commit), **options.build_args}
         confined = self._pipeline.author_rights == "namespaces"
         if confined and (obstacle := explain_forbidden_dockerfile(context.dockerfile, args)):
             raise StepFailed(f"{IMAGE}: {name}: {obstacle}")
@@ -193,10 +193,10 @@ class Execution:
             return
         architectures = self._tools.architectures(self._pipeline.namespace, image)
         built = BuiltImage(name=image, digest=digest, architectures=architectures)
-        await self._scan(built)
+        await self._scan_image(built)
         await deploy(self._pipeline, self._run, built, self._tools, self._progress)
 
-    async def _scan(self, image: BuiltImage) -> None:
+    async def _scan_image(self, image: BuiltImage) -> None:
         """Scan the image for vulnerabilities if required.
 
         Security policies use the result when the image is deployed.

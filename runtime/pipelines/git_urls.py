@@ -30,22 +30,22 @@ class Server(Struct, frozen=True):
     port: int
 
 
-def expand_scp(url: str) -> str:
+def convert_scp_to_ssh_url(url: str) -> str:
     """Return ``git@host:path`` as an ssh:// URL, and other addresses as they are."""
     match = _SCP.fullmatch(url)
     return url if match is None else f"ssh://{match['server']}/{match['path'].lstrip('/')}"
 
 
-def find_server(url: str) -> Server:
+def parse_server(url: str) -> Server:
     """Return the server of a URL that passed `check_url`."""
-    place = urlsplit(expand_scp(url))
+    place = urlsplit(convert_scp_to_ssh_url(url))
     return Server(place.scheme, place.hostname or "", place.port or _PORTS.get(place.scheme, 0))
 
 
-def keeps_server(url: str, new_url: str) -> bool:
+def is_same_server_redirect(url: str, new_url: str) -> bool:
     """Return whether credentials for `url` may follow a redirect to `new_url`: the same server, or its HTTPS port."""
     try:
-        old, new = find_server(url), find_server(new_url)
+        old, new = parse_server(url), parse_server(new_url)
     except ValueError:
         return False
     return old == new or (old, new) == (Server("http", old.host, 80), Server("https", old.host, 443))
@@ -59,7 +59,7 @@ def shares_ssh_server(url: str, other: str) -> bool:
 
 def check_url(url: str, schemes: Collection[str]) -> None:
     """Raise CheckoutFailed unless `url` has one of `schemes` and names a server."""
-    whole = expand_scp(url)
+    whole = convert_scp_to_ssh_url(url)
     for _, problem in url_problems("url", whole, schemes, login=whole.startswith("ssh://")):
         raise CheckoutFailed(problem)
     # ssh would take it for an option.
@@ -72,10 +72,10 @@ def convert_to_https(url: str, parent: str) -> str:
 
     If the address is on the same host as the repository `parent`, the result uses the port of `parent`.
     """
-    if not expand_scp(url).startswith("ssh://"):
+    if not convert_scp_to_ssh_url(url).startswith("ssh://"):
         return url
     check_url(url, ["ssh"])
-    place, known = urlsplit(expand_scp(url)), urlsplit(parent)
+    place, known = urlsplit(convert_scp_to_ssh_url(url)), urlsplit(parent)
     if known.scheme == "https" and known.hostname == place.hostname:
         return f"https://{known.netloc}{place.path}"
     host = place.hostname or ""
@@ -100,7 +100,7 @@ def derive_lfs_url(url: str) -> str:
     return f"{https.rstrip('/').removesuffix('.git')}.git/info/lfs"
 
 
-def split_ssh(url: str) -> tuple[list[str], str]:
+def split_ssh_address(url: str) -> tuple[list[str], str]:
     """Return the arguments with which ssh reaches the server of an SSH address, and the repository's path there."""
     if (scp := _SCP.fullmatch(url)) is not None:
         return [scp["server"]], scp["path"]

@@ -39,7 +39,7 @@ def read(report: bytes, hide: Callable[[str], str] = str) -> CaseCounts:
     return reader.counts
 
 
-def total(counts: Iterable[CaseCounts]) -> CaseCounts:
+def sum_counts(counts: Iterable[CaseCounts]) -> CaseCounts:
     """Sum the counts of several reports."""
     each = list(counts)
     return CaseCounts(
@@ -56,9 +56,9 @@ class _Reader:
         self.parser = expat.ParserCreate()
         self.parser.buffer_text = True
         self.parser.StartElementHandler = self._start
-        self.parser.EndElementHandler = self._end
-        self.parser.CharacterDataHandler = self._text
-        self.parser.StartDoctypeDeclHandler = self._refuse
+        self.parser.EndElementHandler = self._on_element_end
+        self.parser.CharacterDataHandler = self._on_text
+        self.parser.StartDoctypeDeclHandler = self._reject_doctype
         self._passed = self._failed = self._skipped = 0
         self._failures: list[str] = []
         self._case = ""
@@ -75,7 +75,7 @@ class _Reader:
             failures=self._failures[:MAX_NAMED_FAILURES],
         )
 
-    def _refuse(self, *_: Any) -> None:
+    def _reject_doctype(self, *_: Any) -> None:
         # Entities can make a small file large, or name other files.
         raise ReportInvalid("a document type declaration is not allowed")
 
@@ -92,11 +92,11 @@ class _Reader:
         elif kind == "skipped" and not self._result:
             self._result = "skipped"
 
-    def _text(self, text: str) -> None:
+    def _on_text(self, text: str) -> None:
         if self._reads and not self._message:
             self._message = text.strip()
 
-    def _end(self, name: str) -> None:
+    def _on_element_end(self, name: str) -> None:
         self._reads = False
         if name.rpartition(":")[2] != "testcase":
             return

@@ -19,7 +19,7 @@ import msgspec
 import trio
 from msgspec import Struct, field
 
-from runtime.pipelines.git_urls import CheckoutFailed, check_url, find_server
+from runtime.pipelines.git_urls import CheckoutFailed, check_url, parse_server
 from runtime.request_errors import REQUEST_ERRORS
 
 _MAX_POINTER_BYTES = 1024
@@ -103,7 +103,7 @@ class LfsServer:
         try:
             for start in range(0, len(wanted), _BATCH_SIZE):
                 batch = wanted[start : start + _BATCH_SIZE]
-                found = await self._locate(batch)
+                found = await self._request_download_links(batch)
                 for pointer in batch:
                     first, *others = pointers[pointer]
                     await self._write(pointer, self._choose_link(found.get(pointer.oid), first), folder, first)
@@ -112,7 +112,7 @@ class LfsServer:
         except REQUEST_ERRORS as error:
             raise CheckoutFailed(str(error) or "the server does not respond") from error
 
-    async def _locate(self, pointers: Sequence[Pointer]) -> dict[str, _Object]:
+    async def _request_download_links(self, pointers: Sequence[Pointer]) -> dict[str, _Object]:
         headers = {**(self._link.header or {}), "Accept": _MEDIA_TYPE, "Content-Type": _MEDIA_TYPE}
         body = msgspec.json.encode({"operation": "download", "transfers": ["basic"], "objects": pointers})
         data = bytearray()
@@ -136,7 +136,7 @@ class LfsServer:
             reason = item.error.message[:200] if item is not None and item.error is not None else "no download"
             raise CheckoutFailed(f"the server does not have {name!r}: {reason!r}")
         check_url(link.href, self._schemes)
-        if link.header or item.authenticated or find_server(link.href) != find_server(self._link.href):
+        if link.header or item.authenticated or parse_server(link.href) != parse_server(self._link.href):
             return link
         return Link(link.href, self._link.header)
 
@@ -162,7 +162,7 @@ class LfsServer:
         for _ in range(_MAX_REDIRECTS):
             check_url(url, self._schemes)
             headers = dict(link.header or {})
-            if find_server(url) != find_server(link.href):
+            if parse_server(url) != parse_server(link.href):
                 headers = {name: value for name, value in headers.items() if value == _MEDIA_TYPE}
             async with self._client.stream(method, url, headers=headers, content=body) as answer:
                 if answer.next_request is None:

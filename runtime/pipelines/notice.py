@@ -11,7 +11,7 @@ import json
 
 from msgspec import Struct
 
-from consensus.encoding.signature import sign_hex
+from consensus.encoding.signature import sign_github_webhook
 from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
 from consensus.model.namespace import short
@@ -77,13 +77,13 @@ def webhook(pipeline: Pipeline, run: PipelineRun, secret: str) -> Notice:
     body = json.dumps(build_webhook_body(pipeline, run)).encode()
     headers = {"X-Hivemind-Delivery": f"{run.id}-{run.status}"}
     if secret:
-        headers["X-Hub-Signature-256"] = f"sha256={sign_hex(secret, body)}"
+        headers["X-Hub-Signature-256"] = f"sha256={sign_github_webhook(secret, body)}"
     return Notice("webhook_url", pipeline.spec.webhook_url, headers, body)
 
 
 def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: CommitStatus, token: str) -> Notice:
     """Build the request that sets the status of `commit` on the git server."""
-    preview, description = pipeline.preview_of, _description(run)
+    preview, description = pipeline.preview_of, _describe_run_status(run)
     # Previews of all pull requests use the same status name, so that a protected branch can require it.
     name = f"hivemind/{short(pipeline.name)}" if preview is None else f"hivemind/{preview.stack}/preview"
     body = {"state": _STATES[run.status], "context": name, "description": description}
@@ -105,7 +105,7 @@ def commit_status(pipeline: Pipeline, run: PipelineRun, commit: str, target: Com
     return Notice("status_config", url, headers, json.dumps(body).encode(), target.type)
 
 
-def _description(run: PipelineRun) -> str:
+def _describe_run_status(run: PipelineRun) -> str:
     text = run.message.partition("\n")[0]
     if not text:
         text = f"run {run.number}"

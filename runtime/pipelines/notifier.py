@@ -20,7 +20,7 @@ from runtime.pipelines import notice as notices
 from runtime.pipelines.deploy_keys import is_private_key
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice
-from runtime.pipelines.poster import NotTaken, Poster
+from runtime.pipelines.poster import NoticePoster, NotTaken
 from runtime.supervision.error_boundary import report_error
 
 log = structlog.get_logger()
@@ -46,7 +46,7 @@ class Notifier:
     def __init__(
         self,
         fsm: StateMachine,
-        poster: Poster,
+        poster: NoticePoster,
         *,
         node_id: str,
         secret: Callable[[str, str], bytes],

@@ -25,7 +25,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.outcomes import Refusal
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -60,14 +60,14 @@ The timeout is short because a webhook triggers this call, and Gitea waits only 
 
 def choose_poller(state: State, pipeline: Pipeline) -> str:
     """Return the id of the node that polls the pipeline's repository, or "" if no node can."""
-    return _choose(_list_pollers(state), pipeline)
+    return _assign_by_name_hash(_list_pollers(state), pipeline)
 
 
-def polled_by(state: State, node_id: str) -> Iterator[Pipeline]:
+def list_pipelines_polled_by(state: State, node_id: str) -> Iterator[Pipeline]:
     """Yield the pipelines whose repositories the node `node_id` polls for new commits."""
     able = _list_pollers(state)
     for pipeline in state.pipelines.values():
-        if pipeline.poll_s is not None and _choose(able, pipeline) == node_id:
+        if pipeline.poll_s is not None and _assign_by_name_hash(able, pipeline) == node_id:
             yield pipeline
 
 
@@ -75,7 +75,7 @@ def _list_pollers(state: State) -> list[str]:
     return sorted(node.id for node in state.nodes.values() if node.schedulable and node.facts.engine == "docker")
 
 
-def _choose(able: Sequence[str], pipeline: Pipeline) -> str:
+def _assign_by_name_hash(able: Sequence[str], pipeline: Pipeline) -> str:
     return able[zlib.crc32(pipeline.name.encode()) % len(able)] if able else ""
 
 
@@ -114,7 +114,7 @@ class PipelinePoller:
         self._asked: dict[str, tuple[float, int]] = {}
         self._failures: Counter[str] = Counter()
 
-    async def poll_once(self, name: str) -> None:
+    async def request_poll(self, name: str) -> None:
         """Schedule a poll of the pipeline's repository soon, even if the pipeline has no `poll_interval`."""
         self._asked[name] = (trio.current_time(), 0)
         await trio.lowlevel.checkpoint()
@@ -124,7 +124,9 @@ class PipelinePoller:
         while True:
             await self._fsm.watch.wait_until(lambda: self._fsm.state.pipelines or self._looked_s or self._asked)
             now_s = trio.current_time()
-            own = {pipeline.name: pipeline for pipeline in polled_by(self._fsm.state, self._tools.node_id)}
+            own = {
+                pipeline.name: pipeline for pipeline in list_pipelines_polled_by(self._fsm.state, self._tools.node_id)
+            }
             self._looked_s = {name: at_s for name, at_s in self._looked_s.items() if name in own}
             self._ignored = {name: looked for name, looked in self._ignored.items() if name in own}
             self._failures = Counter({name: count for name, count in self._failures.items() if name in own})
@@ -174,15 +176,15 @@ class PipelinePoller:
         except (CheckoutFailed, ConsensusError, OSError) as error:
             log.warning("pipeline_not_polled", pipeline=pipeline.name, reason=str(error))
             if not isinstance(error, ConsensusError):
-                await self._report(pipeline.name, str(error) or type(error).__name__)
+                await self._report_poll_result(pipeline.name, str(error) or type(error).__name__)
         except Exception as error:
             report_error(f"pipeline {pipeline.name}", error)
         else:
-            await self._report(pipeline.name, "")
+            await self._report_poll_result(pipeline.name, "")
             return True
         return False
 
-    async def _report(self, name: str, error: str) -> None:
+    async def _report_poll_result(self, name: str, error: str) -> None:
         self._failures[name] = self._failures[name] + 1 if error else 0
         state = self._fsm.state
         if (pipeline := state.pipelines.get(name)) is None or pipeline.poll_s is None:
@@ -193,7 +195,7 @@ class PipelinePoller:
         else:
             is_news = bool(pipeline.poll_error) or abs(clock.now_s() - pipeline.seen_at_s) >= REPORT_INTERVAL_S
         if is_news and state.feature_level >= OBSERVED_SYNC:
-            await try_command(self._proposer, ReportPoll(name, error[:500]))
+            await try_propose(self._proposer, ReportPoll(name, error[:500]))
 
     async def _has_relevant_changes(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
         """Return whether files that match the pipeline's trigger paths have changed since the last built commit."""

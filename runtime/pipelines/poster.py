@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from runtime.outgoing_tls import find_git_ca
-from runtime.pipelines.git_urls import keeps_server
+from runtime.pipelines.git_urls import is_same_server_redirect
 from runtime.pipelines.notice import Notice
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 from runtime.user_urls import UserUrls
@@ -46,7 +46,7 @@ class _Project(Struct, frozen=True):
     id: int
 
 
-class Poster:
+class NoticePoster:
     def __init__(self, urls: UserUrls) -> None:
         self._urls = urls
 
@@ -75,7 +75,7 @@ async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: st
         if not notice.server_type or answer.status_code not in _REDIRECT_STATUSES or answer.next_request is None:
             return answer
         place = answer.next_request.url
-        if not keeps_server(url, str(place)):
+        if not is_same_server_redirect(url, str(place)):
             server = f"{place.scheme}://{place.netloc.decode()}"
             raise NotTaken(
                 f"the server redirects to {server}, but the token is only sent to the original server", temporary=False
@@ -110,7 +110,7 @@ def _check_response(notice: Notice, answer: httpx2.Response) -> None:
     text = " ".join(answer.text.split())[:200]
     if is_gitlab and code == 400 and "via :run from :running" in text:
         return  # An earlier attempt has set this status.
-    pause_s = min(_MAX_PAUSE_S, _compute_pause_s(answer))
+    pause_s = min(_MAX_PAUSE_S, _compute_retry_delay_s(answer))
     # GitLab responds with 409 while another status is being set on the same commit.
     temporary = (
         code >= 500 or code in _RETRYABLE_STATUSES or (code == 403 and pause_s > 0) or (code == 409 and is_gitlab)
@@ -118,7 +118,7 @@ def _check_response(notice: Notice, answer: httpx2.Response) -> None:
     raise NotTaken(f"status {code}{text and f': {text}'}", temporary=temporary, retry_after_s=pause_s)
 
 
-def _compute_pause_s(answer: httpx2.Response) -> float:
+def _compute_retry_delay_s(answer: httpx2.Response) -> float:
     """Return how long the server asks the client to wait before retrying, or 0 if it does not ask."""
     if pause_s := parse_retry_after_s(answer):
         return pause_s

@@ -39,17 +39,17 @@ class Progress:
         """Report that `step` has started. Raises StepFailed if the run has ended."""
         self.step = step
         self._last.clear()
-        await self._advance(commit=commit)
+        await self._report_progress(commit=commit)
 
     async def report_tests(self, counts: CaseCounts) -> None:
         """Report the cumulative test results so far. Raises StepFailed if the run has ended."""
-        await self._advance(tests=counts)
+        await self._report_progress(tests=counts)
 
     async def watch(self, paths: Iterable[str], *, is_whole: bool) -> None:
         """Report the repository paths that a stack deploy has read (see WatchStackFiles). Raises StepFailed."""
         await self._tools.report(WatchStackFiles(self._run.pipeline, tuple(sorted(paths)), is_whole))
 
-    async def report_ignored(self, file: IgnoredFile | None) -> None:
+    async def report_ignored_file(self, file: IgnoredFile | None) -> None:
         """Report which repository file, if any, a stack deploy ignores. Raises StepFailed."""
         await self._tools.report(ReportIgnoredFile(self._run.pipeline, file))
 
@@ -63,7 +63,7 @@ class Progress:
         """Cancel a stack deploy that an earlier run left unfinished. Raises StepFailed if the cluster rejects that."""
         await self._tools.report(command)
 
-    async def _advance(self, *, commit: Commit | None = None, tests: CaseCounts | None = None) -> None:
+    async def _report_progress(self, *, commit: Commit | None = None, tests: CaseCounts | None = None) -> None:
         run = self._run
         await self._tools.report(
             AdvancePipelineRun(run_id=run.id, attempt=run.attempt, step=self.step, commit=commit, tests=tests)

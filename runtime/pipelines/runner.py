@@ -103,16 +103,16 @@ class PipelineRunner:
         backoff = Backoff(first_s=1.0, last_s=60.0)
         while True:
             try:
-                return await self._tools.workspaces.delete_all(self._tools.node_id, self._has_ended)
+                return await self._tools.workspaces.delete_all(self._tools.node_id, self._is_workspace_unused)
             except EngineError as error:
                 log.warning("workspaces_not_deleted", reason=str(error))
                 await trio.sleep(backoff.next_s())
 
-    def _has_ended(self, name: str) -> bool:
+    def _is_workspace_unused(self, name: str) -> bool:
         """Return whether no attempt in progress uses the workspace `name`."""
         return all(name != workspace.volume_name(self._tools.node_id, *key) for key in self._executing)
 
-    def _own_runs(self) -> dict[AttemptKey, PipelineRun]:
+    def _list_assigned_runs(self) -> dict[AttemptKey, PipelineRun]:
         return {
             (run.id, run.attempt): run
             for run in self._fsm.state.pipeline_runs.values()
@@ -127,7 +127,7 @@ class PipelineRunner:
         """
         return {
             key: (f"pipeline {run.pipeline}", partial(self._execute, run, nursery))
-            for key, run in self._own_runs().items()
+            for key, run in self._list_assigned_runs().items()
             if key in self._executing or not run.is_handed_over
         }
 

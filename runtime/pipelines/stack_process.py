@@ -41,7 +41,7 @@ async def run_deploy_process(
     assert process.stdout is not None
     try:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_accept, listener, to_api)
+            nursery.start_soon(_forward_connections_to_api, listener, to_api)
             nursery.start_soon(_send_request, process.stdin, request)
             reason, paths = await _copy_output(process.stdout, progress, lambda: nursery.start_soon(while_waiting))
             code = await process.wait()
@@ -55,7 +55,9 @@ async def run_deploy_process(
     return code, reason, paths
 
 
-async def _accept(listener: trio.SocketListener, to_api: trio.abc.SendChannel[trio.SocketStream]) -> None:
+async def _forward_connections_to_api(
+    listener: trio.SocketListener, to_api: trio.abc.SendChannel[trio.SocketStream]
+) -> None:
     while True:
         stream = await listener.accept()
         try:

@@ -12,7 +12,7 @@ from consensus.commands import AnyCommand, PinHostKey
 from consensus.model.namespace import format_for_command
 from consensus.model.pipeline import Pipeline
 from consensus.model.ssh import PinnedHostKey, parse_ssh_address
-from consensus.replica.watch import Watch
+from consensus.replica.watch import AppliedIndexWatch
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.docker.workspaces import DockerWorkspaces
@@ -68,7 +68,7 @@ class Tools(Struct, frozen=True, kw_only=True):
     rollout: Callable[[Pipeline], str]
     needs_scan: Callable[[str], bool]
     scan: Callable[[str, str], Awaitable[object]]
-    watch: Watch
+    watch: AppliedIndexWatch
     conditions: NodeConditions
     urls: UserUrls
 

@@ -102,14 +102,16 @@ def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext |
     with tarfile.open(files) as source:
         entries = {entry.name.removeprefix(ROOT).strip("/"): entry for entry in source}
         dockerfile = posixpath.normpath(dockerfile)
-        name = _resolve(entries, dockerfile)
+        name = _resolve_archive_path(entries, dockerfile)
         if name is None and posixpath.basename(dockerfile) == "Dockerfile":
             dockerfile = posixpath.join(posixpath.dirname(dockerfile), "dockerfile")
-            name = _resolve(entries, dockerfile)
+            name = _resolve_archive_path(entries, dockerfile)
         if name is None:
             return None
         data = _read(source, entries[name])
-        ignore_file = _resolve(entries, f"{dockerfile}{IGNORE_FILE}") or _resolve(entries, IGNORE_FILE)
+        ignore_file = _resolve_archive_path(entries, f"{dockerfile}{IGNORE_FILE}") or _resolve_archive_path(
+            entries, IGNORE_FILE
+        )
         try:
             rules = IgnoreRules(b"" if ignore_file is None else _read(source, entries[ignore_file]))
         except PatternError as error:
@@ -141,7 +143,7 @@ def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext |
     return BuildContext(context, name, data.decode(errors="replace"))
 
 
-def _resolve(entries: Mapping[str, tarfile.TarInfo], path: str) -> str | None:
+def _resolve_archive_path(entries: Mapping[str, tarfile.TarInfo], path: str) -> str | None:
     """Return the name of the file at `path`, following symlinks within the archive, or None if there is none."""
     name, parts, links = "", path.split("/"), 0
     while parts:

@@ -28,7 +28,7 @@ _CLIENT_ABORTED = "C"
 """The first letter of HAProxy's `%ts` if the client ended the connection early."""
 
 
-class _Line(Struct):
+class _AccessLogLine(Struct):
     at: float
     target: str
     replica: str
@@ -84,11 +84,11 @@ class AccessLog:
         wanted = f'"target":"{query.namespace}:{query.app}:'.encode()
         status = f'"status":{query.status}'.encode()
         found: list[HandledRequest] = []
-        for line in self._newest_first():
+        for line in self._read_lines_newest_first():
             if wanted not in line or status not in line:
                 continue
             try:
-                request = _to_handled_request(msgspec.json.decode(line, type=_Line))
+                request = _to_handled_request(msgspec.json.decode(line, type=_AccessLogLine))
             except (msgspec.DecodeError, UnicodeDecodeError):
                 continue  # The line is truncated.
             if request.ended_at_s <= query.since_s:
@@ -99,7 +99,7 @@ class AccessLog:
         found.reverse()
         return found
 
-    def _newest_first(self) -> Iterator[bytes]:
+    def _read_lines_newest_first(self) -> Iterator[bytes]:
         for path in (self._path, self._before):
             try:
                 with path.open("rb") as file:
@@ -119,7 +119,7 @@ def _read_lines_reversed(file: int) -> Iterator[bytes]:
     yield rest
 
 
-def _to_handled_request(line: _Line) -> HandledRequest:
+def _to_handled_request(line: _AccessLogLine) -> HandledRequest:
     return HandledRequest(
         ended_at_s=round(line.at + line.total_ms / 1000, 3),
         client=line.client,

@@ -66,7 +66,7 @@ end)
 """
 
 
-def script(users: Mapping[str, Iterable[User]]) -> str:
+def render_lua_script(users: Mapping[str, Iterable[User]]) -> str:
     """Return a Lua script that registers the HAProxy fetch `lua.apache_login(TARGET)`.
 
     `users` maps each route's name (TARGET) to its users. The fetch returns whether a request has the basic auth

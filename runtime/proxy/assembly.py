@@ -17,11 +17,11 @@ from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
 from consensus.queries.network.certificates import CertificateIndex
 from consensus.store.state import State
-from runtime.network.nft.balance import LocalOverlay, is_in
+from runtime.network.nft.balance import LocalOverlay, is_address_in_ranges
 from runtime.network.policy_check import AllowedClients, find_allowed_clients
 from runtime.network.routes import Backend
 from runtime.proxy.config import Access, Config, ListenSettings, NodeEnvironment, Server, compile_config, list_servers
-from runtime.proxy.forward_auth import name_backend
+from runtime.proxy.forward_auth import name_verifier_backend
 from runtime.proxy.haproxy import max_connections, worker_user
 from runtime.proxy.htpasswd import parse_users
 from runtime.proxy.login import NO_LOGINS, Logins, collect_logins
@@ -30,7 +30,7 @@ from runtime.proxy.memo import Memo
 from runtime.proxy.route_targets import API, RouteTarget
 
 
-class ThisNode(Struct, frozen=True, kw_only=True):
+class ProxyNodeFacts(Struct, frozen=True, kw_only=True):
     """The facts about this node that the proxy's configuration needs.
 
     Attributes:
@@ -74,7 +74,7 @@ class AssembledConfig(Struct, frozen=True, kw_only=True):
 
 
 def assemble(
-    node: ThisNode,
+    node: ProxyNodeFacts,
     state: State,
     targets: Sequence[RouteTarget],
     *,
@@ -96,7 +96,7 @@ def assemble(
         floating: the floating IP addresses on which the proxy listens in addition to the addresses of `node`.
     """
     memo = memo or Memo()
-    served, certificates = _certificates(state, targets, bundles, memo)
+    served, certificates = _collect_certificate_files(state, targets, bundles, memo)
     access = {target.name: _load_basic_auth(node, target) for target in targets if target.route.basic_auth is not None}
     tenants = dict(state.tenant_by_namespace.items())
     digests, completed = dict[str, bytes](), list[RouteTarget]()
@@ -112,7 +112,7 @@ def assemble(
         relayed += own_relayed
     targets = completed
     row = state.nodes.get(node.node_id)
-    logins = _find_logins(node, state, targets, settings)
+    logins = _collect_login_rules(node, state, targets, settings)
     config = compile_config(
         targets,
         listening=ListenSettings(
@@ -157,15 +157,15 @@ def assemble(
 
 
 def assemble_servers(
-    node: ThisNode, targets: Sequence[RouteTarget], overlay: LocalOverlay | None
+    node: ProxyNodeFacts, targets: Sequence[RouteTarget], overlay: LocalOverlay | None
 ) -> dict[str, dict[str, Server]]:
     """Return the HAProxy backend servers of the routes `targets`, as in `Config.servers`. Raises Unencodable."""
-    addresses, _ = _addresses(node, targets, overlay)
+    addresses, _ = _map_replica_addresses(node, targets, overlay)
     return {name: own for target in targets for name, own in list_servers(target, addresses, node.folder).items()}
 
 
 def _prepare(
-    node: ThisNode,
+    node: ProxyNodeFacts,
     target: RouteTarget,
     access: Access | None,
     certificate: str,
@@ -178,10 +178,12 @@ def _prepare(
     relay.
     """
     completed = target if tenant == target.tenant else replace(target, tenant=tenant)
-    return completed, _digest(target, access, certificate), *_addresses(node, [target], overlay)
+    return completed, _hash_route_inputs(target, access, certificate), *_map_replica_addresses(node, [target], overlay)
 
 
-def _find_logins(node: ThisNode, state: State, targets: Iterable[RouteTarget], settings: DomainSettings) -> Logins:
+def _collect_login_rules(
+    node: ProxyNodeFacts, state: State, targets: Iterable[RouteTarget], settings: DomainSettings
+) -> Logins:
     routes = [target.route for target in targets if target.route.login_groups]
     if not routes:
         return NO_LOGINS
@@ -193,19 +195,19 @@ def _find_logins(node: ThisNode, state: State, targets: Iterable[RouteTarget], s
         return Logins(problem=str(error))
 
 
-def _digest(target: RouteTarget, access: Access | None, certificate: str) -> bytes:
+def _hash_route_inputs(target: RouteTarget, access: Access | None, certificate: str) -> bytes:
     users = [(user.name, user.hash) for user in access.users] if access else []
     return hashlib.blake2s(ascii((target.name, target.route, users, certificate)).encode()).digest()
 
 
-def _certificates(
+def _collect_certificate_files(
     state: State, targets: Iterable[RouteTarget], bundles: Mapping[str, PemBundle], memo: Memo
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return the certificate file name for each route, and the contents of those files by name."""
     choice, served, files = CertificateIndex(state.certificates), dict[str, str](), dict[str, str]()
     for target in targets:
         if target.app == API:
-            key = choice.find_api_key(target.route.domain)
+            key = choice.find_api_certificate(target.route.domain)
         else:
             key = choice.find_key(target.namespace, target.route.domain, target.route.tls)
         if key is None or (bundle := bundles.get(key)) is None:
@@ -224,7 +226,7 @@ def _make_certificate_file(key: str, bundle: PemBundle) -> tuple[str, str]:
     return name, "\n".join(line for line in f"{bundle.chain}\n{bundle.key}".splitlines() if line) + "\n"
 
 
-def _load_basic_auth(node: ThisNode, target: RouteTarget) -> Access:
+def _load_basic_auth(node: ProxyNodeFacts, target: RouteTarget) -> Access:
     reference = target.route.basic_auth or ""
     try:
         return Access(parse_users(node.secret(target.namespace, reference)))
@@ -234,8 +236,8 @@ def _load_basic_auth(node: ThisNode, target: RouteTarget) -> Access:
         return Access(problem=f"secret {reference}: {error}")
 
 
-def _addresses(
-    node: ThisNode, targets: Iterable[RouteTarget], overlay: LocalOverlay | None
+def _map_replica_addresses(
+    node: ProxyNodeFacts, targets: Iterable[RouteTarget], overlay: LocalOverlay | None
 ) -> tuple[dict[str, dict[str, str]], list[Backend]]:
     """Return each replica's address, by route and task id, and the replicas that the daemon must relay to."""
     relayed: list[Backend] = []
@@ -244,11 +246,13 @@ def _addresses(
     for target in targets:
         groups[target.name] = [replica.backend for replica in target.replicas]
         if target.verifier is not None:
-            groups[name_backend(target)] = target.verifier.backends
+            groups[name_verifier_backend(target)] = target.verifier.backends
     for name, backends in groups.items():
         own = addresses[name] = {}
         for backend in backends:
-            if backend.node_id == node.node_id or (overlay is not None and is_in(backend.address, overlay.ranges)):
+            if backend.node_id == node.node_id or (
+                overlay is not None and is_address_in_ranges(backend.address, overlay.ranges)
+            ):
                 own[backend.task_id] = f"{backend.address}:{backend.port}"
             else:
                 relayed.append(backend)

@@ -15,13 +15,13 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.task import Task
 from consensus.queries.network.endpoints import is_endpoint
 from consensus.store.state import State
-from runtime.network.dns.clients import Clients
+from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.dns.names import find_service
 from runtime.network.policy_check import may_connect
-from runtime.network.routes import Backend, backend_of
+from runtime.network.routes import Backend, make_backend
 
 
-class Verifier(Struct, frozen=True, kw_only=True):
+class ResolvedAuthServer(Struct, frozen=True, kw_only=True):
     """The auth server that allows or denies the requests of a route, resolved to its replicas.
 
     Attributes:
@@ -46,38 +46,40 @@ class _Unreachable(Exception):
     """
 
 
-def find_verifier(state: State, route: HttpRoute, server: AuthServer, sources: Sequence[Task]) -> Verifier:
+def resolve_auth_server(
+    state: State, route: HttpRoute, server: AuthServer, sources: Sequence[Task]
+) -> ResolvedAuthServer:
     """Resolve the auth server of `route` to the replicas that all of `sources` may connect to.
 
     `sources` are the replicas behind the route.
     """
     sources = [task for task in sources if task.status.ip_address is not None]
     if not sources:
-        return Verifier()
+        return ResolvedAuthServer()
     try:
         if server.is_service:
-            return _find_at_service(state, server, sources)
-        return _find_at_domain(state, server, route.domain, sources)
+            return _resolve_by_service(state, server, sources)
+        return _resolve_by_domain(state, server, route.domain, sources)
     except _Unreachable as error:
-        return Verifier(problem=f"login.forward.url: {error}")
+        return ResolvedAuthServer(problem=f"login.forward.url: {error}")
 
 
-def _find_at_service(state: State, server: AuthServer, sources: Sequence[Task]) -> Verifier:
-    key = find_service(state, server.host, Clients(state).describe(state, sources[0]))
+def _resolve_by_service(state: State, server: AuthServer, sources: Sequence[Task]) -> ResolvedAuthServer:
+    key = find_service(state, server.host, ClientIdentifier(state).describe(state, sources[0]))
     if key is None or not state.apps_by_service.get(key):
         raise _Unreachable(f"the app's containers reach no service {server.host} with replicas in this cluster")
     tasks = [task for task in state.list_service_tasks(key) if is_endpoint(state, task, key)]
-    ports = [(task, _choose_port(state, key, task, server.service_port)) for task in tasks]
+    ports = [(task, _map_to_container_port(state, key, task, server.service_port)) for task in tasks]
     if tasks and all(port is None for _, port in ports):
         raise _Unreachable(f"{server.host} has no port {server.service_port}")
-    return Verifier(
-        backends=_list_permitted(state, server, sources, ports),
+    return ResolvedAuthServer(
+        backends=_list_permitted_backends(state, server, sources, ports),
         apps=frozenset(state.apps_by_service[key]),
         scheme=server.scheme,
     )
 
 
-def _choose_port(state: State, service: str, task: Task, number: int) -> int | None:
+def _map_to_container_port(state: State, service: str, task: Task, number: int) -> int | None:
     """Return the container port that the service port `number` maps to, or None if there is none."""
     spec = state.resolve_spec(task)
     for given in state.services[service].ports:
@@ -87,7 +89,7 @@ def _choose_port(state: State, service: str, task: Task, number: int) -> int | N
             number = given.target
             break
     else:
-        for port in state.apps[task.app].ports_in(service, spec):
+        for port in state.apps[task.app].list_service_ports(service, spec):
             if port.protocol == "tcp" and port.number_in_service == number:
                 return port.container_port
     if any(port.protocol == "tcp" and port.container_port == number for port in spec.ports):
@@ -98,7 +100,9 @@ def _choose_port(state: State, service: str, task: Task, number: int) -> int | N
     return None if is_shared else number
 
 
-def _find_at_domain(state: State, server: AuthServer, own_domain: str, sources: Sequence[Task]) -> Verifier:
+def _resolve_by_domain(
+    state: State, server: AuthServer, own_domain: str, sources: Sequence[Task]
+) -> ResolvedAuthServer:
     """Resolve an auth server that is specified by a domain to the app that has a route for it.
 
     Wildcard routes and the root route of the protected domain are never used as a fallback. Many apps respond with 200
@@ -119,22 +123,22 @@ def _find_at_domain(state: State, server: AuthServer, own_domain: str, sources: 
         raise _Unreachable(f"no app of this cluster has a route to {domain}{path} without a guard")
     if route.rewrites:
         raise _Unreachable(f"the route to {domain}{path} rewrites paths: name the server's service instead")
-    if route.stripped:
-        path = "/" + path.removeprefix(route.stripped).lstrip("/")
-    port = state.apps[key].spec.port_of(route)
+    if route.stripped_prefix:
+        path = "/" + path.removeprefix(route.stripped_prefix).lstrip("/")
+    port = state.apps[key].spec.find_route_port(route)
     ports = [(task, port) for task in state.list_app_tasks(key) if state.takes_traffic(task)]
-    return Verifier(
-        backends=_list_permitted(state, server, sources, ports),
+    return ResolvedAuthServer(
+        backends=_list_permitted_backends(state, server, sources, ports),
         apps=frozenset((key,)),
         scheme=route.scheme,
         target=path + mark + query,
     )
 
 
-def _list_permitted(
+def _list_permitted_backends(
     state: State, server: AuthServer, sources: Sequence[Task], ports: Sequence[tuple[Task, int | None]]
 ) -> tuple[Backend, ...]:
-    found = [(task, backend) for task, port in ports if port is not None and (backend := backend_of(task, port))]
+    found = [(task, backend) for task, port in ports if port is not None and (backend := make_backend(task, port))]
     # Replicas of one revision have the same networks and labels.
     kinds = {task.revision: task for task in sources}.values()
     permitted = [backend for task, backend in found if all(may_connect(state, each, task, backend) for each in kinds)]

@@ -38,7 +38,7 @@ end)
 """
 
 
-def rules(limit_bytes: int) -> Iterator[str]:
+def render_body_limit_rules(limit_bytes: int) -> Iterator[str]:
     """Yield the HAProxy backend lines that limit request bodies to `limit_bytes`."""
     yield f"http-request deny deny_status 413 if {{ req.body_size gt {limit_bytes} }}"
     yield f"filter lua.body_limit {limit_bytes}"

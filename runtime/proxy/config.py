@@ -40,16 +40,16 @@ from runtime.proxy import (
 )
 from runtime.proxy.encoding import (
     Unencodable,
-    bare_name,
     encode_network,
     quote_format_literal,
     quote_word,
     server_address,
+    validate_unquoted_name,
 )
-from runtime.proxy.forwarded import forwarded_rules
+from runtime.proxy.forwarded import render_forwarded_header_rules
 from runtime.proxy.htpasswd import User
 from runtime.proxy.memo import Memo
-from runtime.proxy.paths import guard_maps, path_rules, route_key, wildcard_exclusion_keys
+from runtime.proxy.paths import build_protected_path_maps, render_path_routing_rules, route_key, wildcard_exclusion_keys
 from runtime.proxy.route_targets import API, PLAIN_HTTP_SUFFIX, Replica, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
@@ -274,7 +274,7 @@ def compile_config(
                 access.get(name),
                 clients.get(name, _ALL_CLIENTS),
                 addresses.get(name),
-                addresses.get(forward_auth.name_backend(target)) if target.verifier else None,
+                addresses.get(forward_auth.name_verifier_backend(target)) if target.verifier else None,
                 logins if target.app in apps_with_login else None,
                 listening.public_https_port,
                 surroundings,
@@ -290,31 +290,38 @@ def compile_config(
         routed[key] = replace(target, problem=problem)
         left_out.append(routed[key])
     access = {name: each for name, each in access.items() if name in servers}
-    hosts, paths = _split_routes(routed)
-    plain = _maps(hosts, paths, lambda target: _choose_http_backend(target, served))
-    secure = _maps(hosts, paths, lambda target: "no-route" if target.route.tls == OFF else target.name)
+    hosts, paths = _split_host_and_path_routes(routed)
+    plain = _render_routing_maps(hosts, paths, lambda target: _choose_http_backend(target, served))
+    secure = _render_routing_maps(hosts, paths, lambda target: "no-route" if target.route.tls == OFF else target.name)
     maps = {"http": plain, "https": secure}
     if listening.trusted_proxies:
         # An upstream proxy has its own certificate, even for routes that have none here.
-        maps["proxied"] = _maps(hosts, paths, lambda target: target.name)
-    guards = guard_maps(list(paths.values()))
-    has_addresses = any(_is_address(target.route.domain) for target in targets if target.name in served)
-    scripts = _scripts(targets, access)
-    if script := forward_auth.write_script(targets, surroundings.folder):
+        maps["proxied"] = _render_routing_maps(hosts, paths, lambda target: target.name)
+    guards = build_protected_path_maps(list(paths.values()))
+    has_addresses = any(_is_ip_address(target.route.domain) for target in targets if target.name in served)
+    scripts = _collect_lua_scripts(targets, access)
+    if script := forward_auth.render_lua_script(targets, surroundings.folder):
         scripts[forward_auth.FILE] = script
-        lines = forward_auth.write_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
+        lines = forward_auth.render_verifier_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
         backends.append((forward_auth.FRONTEND, _section(f"frontend {forward_auth.FRONTEND}", lines)))
-    if twins := durable.write_map(targets):
-        scripts[durable.FILE] = durable.write_script(surroundings.folder)
+    if twins := durable.render_write_backend_map(targets):
+        scripts[durable.FILE] = durable.render_lua_script(surroundings.folder)
     if tickets:
-        resent = _resent_frontend(surroundings, has_twins=bool(twins))
+        resent = _render_resend_frontend(surroundings, has_twins=bool(twins))
         backends.append((holding.FRONTEND, _section(f"frontend {holding.FRONTEND}", resent)))
     has_logins = bool(apps_with_login) and not logins.problem and any(each.route.login_groups for each in targets)
-    sections = [("", _global(surroundings, scripts, [login.define_key(logins)] if has_logins else []))]
+    sections = [
+        (
+            "",
+            _render_global_and_defaults(
+                surroundings, scripts, [login.render_signing_key_line(logins)] if has_logins else []
+            ),
+        )
+    ]
     ports = (("http", listening.http_port), ("https", listening.https_port))
     for name, port in ports:
         if port is not None:
-            lines = _frontend(
+            lines = _render_frontend(
                 name,
                 port,
                 listening,
@@ -327,7 +334,7 @@ def compile_config(
                 has_holds=bool(tickets),
             )
             sections.append((name, _section(f"frontend {name}", lines)))
-    sections += _builtin_backends(listening, surroundings)
+    sections += _render_builtin_backends(listening, surroundings)
     if has_logins:
         sections += [(name, _section(f"backend {name}", [table])) for name, table in login.TABLES.items()]
     return Config(
@@ -336,13 +343,13 @@ def compile_config(
         files={
             **{f"{kind}.hosts": each.hosts for kind, each in maps.items()},
             **{f"{kind}.paths": each.paths for kind, each in maps.items()},
-            **pages.make_files(target.page for target in targets),
-            "certificates.list": _certificates(targets, served, surroundings.folder),
-            GUARDS: "".join(f"{line}\n" for line in sorted(_list_guards(targets, access, clients))),
+            **pages.make_page_files(target.page for target in targets),
+            "certificates.list": _render_certificate_list(targets, served, surroundings.folder),
+            GUARDS: "".join(f"{line}\n" for line in sorted(_list_access_restrictions(targets, access, clients))),
             **({durable.MAP: twins} if twins else {}),
             **guards,
             **scripts,
-            **holding.make_files(tickets, surroundings.folder, surroundings.max_connections),
+            **holding.make_lua_and_map_files(tickets, surroundings.folder, surroundings.max_connections),
             truncated_responses.FILE: truncated_responses.SCRIPT,
         },
         addresses=lists,
@@ -377,7 +384,7 @@ def _compile_target(
     `logins` is None unless a route of the target's app requires a login.
     """
     try:
-        lists, checks = _client_lists(target, clients), []
+        lists, checks = _build_client_ip_lists(target, clients), []
         if logins is not None:
             # Strip identity headers on all routes, because the app cannot tell which route a request came through.
             checks.append(login.STRIP_IDENTITY)
@@ -385,10 +392,13 @@ def _compile_target(
                 checks += login.write_login_rules(
                     target.name, target.route, logins, surroundings.folder, public_https_port
                 )
-        ticket = holding.make_ticket(target, app_has_login=logins is not None)
+        ticket = holding.make_resend_ticket(target, app_has_login=logins is not None)
         sections = _sections(target, access, lists, surroundings, checks, ticket)
-        lists |= login.make_lists(target.route, logins or login.NO_LOGINS)
-        by_backend = {target.name: addresses or {}, forward_auth.name_backend(target): verifier_addresses or {}}
+        lists |= login.make_access_lists(target.route, logins or login.NO_LOGINS)
+        by_backend = {
+            target.name: addresses or {},
+            forward_auth.name_verifier_backend(target): verifier_addresses or {},
+        }
         servers = list_servers(target, by_backend, surroundings.folder)
     except Unencodable as error:
         return str(error)
@@ -420,7 +430,7 @@ def _deduplicate_routes(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dic
     return kept, others
 
 
-def _list_guards(
+def _list_access_restrictions(
     targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, AllowedClients]
 ) -> Iterator[str]:
     """Yield the lines of `Config.guards`.
@@ -438,7 +448,7 @@ def _list_guards(
     for target in targets:
         yield target.name
         if target.name in clients:
-            yield from (f"{target.name}={name}" for name in _client_lists(target, clients[target.name]))
+            yield from (f"{target.name}={name}" for name in _build_client_ip_lists(target, clients[target.name]))
         for path, digest in by_domain.get(target.route.domain, ()):
             if path.startswith(f"{target.route.decoded_path.lower().rstrip('/')}/"):
                 yield f"{target.name}={digest}"
@@ -453,22 +463,26 @@ def _sections(
     ticket: str,
 ) -> list[tuple[str, str]]:
     """Return a target's userlist and backend sections. `checks` are the login rules. Raises Unencodable."""
-    name, sections = bare_name(target.name), []
+    name, sections = validate_unquoted_name(target.name), []
     for field, problem in (*target.route.path_problems(), *target.route.rule_problems()):
         raise Unencodable(f"{field}: {problem}")
     if access is not None and access.users:
         users = (
-            f"user {quote_word(user.name)} password {quote_word(user.hash)}" for user in access.users if not user.by_lua
+            f"user {quote_word(user.name)} password {quote_word(user.hash)}"
+            for user in access.users
+            if not user.is_verified_by_lua
         )
         sections.append((f"{name} users", _section(f"userlist {name}", users)))
     if target.verifier is not None:
-        verifier = forward_auth.name_backend(target)
-        sections.append((verifier, _section(f"backend {verifier}", forward_auth.write_backend())))
+        verifier = forward_auth.name_verifier_backend(target)
+        sections.append((verifier, _section(f"backend {verifier}", forward_auth.render_verifier_backend())))
     if target.route.rate_limit is not None:
-        table = rate_limits.name_table(target)
-        sections.append((table, _section(f"backend {table}", [rate_limits.write_table(target.route.rate_limit)])))
-    checks = [*checks, *pages.write_rules(target.page, surroundings.folder)]
-    rules = list(_backend(target, access, checks))
+        table = rate_limits.name_stick_table(target)
+        sections.append(
+            (table, _section(f"backend {table}", [rate_limits.render_stick_table(target.route.rate_limit)]))
+        )
+    checks = [*checks, *pages.render_page_rules(target.page, surroundings.folder)]
+    rules = list(_render_backend_rules(target, access, checks))
     if target.may_hold and any(rule.startswith("http-request") for rule in rules):
         rules.insert(0, holding.SKIP_IF_RESENT)
     rules[:0] = _admission_rules(target, ticket, lists, surroundings)
@@ -479,8 +493,8 @@ def _sections(
             f"server api {server_address(f'unix@{surroundings.api_socket}')}",
         ]
     if target.route.durable_responses:
-        twin = durable.name_backend(target)
-        sections.append((twin, _section(f"backend {twin}", [*durable.write_rules(target), *rules])))
+        twin = durable.name_write_backend(target)
+        sections.append((twin, _section(f"backend {twin}", [*durable.render_write_backend_rules(target), *rules])))
     return [*sections, (name, _section(f"backend {name}", rules))]
 
 
@@ -488,11 +502,13 @@ def _section(title: str, lines: Iterable[str]) -> str:
     return "".join([f"{title}\n", *(f"  {line}\n" for line in lines)])
 
 
-def _scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> dict[str, str]:
+def _collect_lua_scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> dict[str, str]:
     """Return the Lua scripts that the routes need, by file name."""
     scripts = {}
-    if by_lua := {name: own for name, each in access.items() if (own := [user for user in each.users if user.by_lua])}:
-        scripts[apache_hashes.FILE] = apache_hashes.script(by_lua)
+    if by_lua := {
+        name: own for name, each in access.items() if (own := [user for user in each.users if user.is_verified_by_lua])
+    }:
+        scripts[apache_hashes.FILE] = apache_hashes.render_lua_script(by_lua)
     if any(target.route.max_body is not None for target in targets):
         scripts[body_limit.FILE] = body_limit.SCRIPT
     return scripts
@@ -502,7 +518,7 @@ _LUA_SETTINGS = (".if version_atleast(3.2)", "tune.lua.bool-sample-conversion no
 """HAProxy warns at each reload unless this option is set before the scripts, which work with either value."""
 
 
-def _global(surroundings: NodeEnvironment, scripts: Iterable[str], variables: Iterable[str]) -> str:
+def _render_global_and_defaults(surroundings: NodeEnvironment, scripts: Iterable[str], variables: Iterable[str]) -> str:
     run_as = surroundings.run_as
     loads = [f"lua-load-per-thread {surroundings.folder}/{name}" for name in scripts]
     return _section(
@@ -515,7 +531,7 @@ def _global(surroundings: NodeEnvironment, scripts: Iterable[str], variables: It
             *_H2_WINDOW,
             "ssl-default-bind-options ssl-min-ver TLSv1.2",
             "tune.ssl.default-dh-param 2048",
-            *holding.with_lua(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
+            *holding.wrap_in_lua_check(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
             *loads,
             *variables,
             *truncated_responses.for_old_haproxy(
@@ -550,7 +566,7 @@ def _global(surroundings: NodeEnvironment, scripts: Iterable[str], variables: It
     )
 
 
-def _frontend(
+def _render_frontend(
     name: str,
     port: int,
     listening: ListenSettings,
@@ -592,8 +608,8 @@ def _frontend(
     proxies = listening.trusted_proxies
     if proxies:
         yield from _KEEP_PROXY_CONNECTIONS
-    yield from _source_acl("from_proxy", proxies)
-    yield from forwarded_rules(name, has_proxies=bool(proxies))
+    yield from _render_source_acl("from_proxy", proxies)
+    yield from render_forwarded_header_rules(name, has_proxies=bool(proxies))
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
     if has_logins:
         yield from login.write_cookie_rules()
@@ -606,9 +622,9 @@ def _frontend(
     chosen = [(f"var(txn.host),map_str({folder}/{kind}.hosts,no-route)", condition) for kind, condition in kinds]
     if has_paths:
         for kind, condition in kinds:
-            yield _set_target(f"var(txn.host),map_str({folder}/{kind}.hosts)", condition)
+            yield _render_set_target_rule(f"var(txn.host),map_str({folder}/{kind}.hosts)", condition)
         maps = [(f"{folder}/{kind}.paths", condition) for kind, condition in kinds]
-        yield from path_rules(maps, folder, has_guards=has_guards)
+        yield from render_path_routing_rules(maps, folder, has_guards=has_guards)
         chosen = [("var(txn.target)", "{ var(txn.target) -m found }")]
     for backend, condition in chosen:
         # An upstream proxy may redirect the CA's ACME challenge to HTTPS.
@@ -621,20 +637,20 @@ def _frontend(
     yield "default_backend no-route"
 
 
-def _resent_frontend(surroundings: NodeEnvironment, *, has_twins: bool) -> Iterator[str]:
-    yield from holding.write_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
+def _render_resend_frontend(surroundings: NodeEnvironment, *, has_twins: bool) -> Iterator[str]:
+    yield from holding.render_resend_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
     yield _COUNT_TUNNELS
     if has_twins:
         yield durable.write_backend_selector("var(txn.target)", "", surroundings.folder)
     yield "use_backend %[var(txn.target)]"
 
 
-def _set_target(expression: str, *conditions: str) -> str:
+def _render_set_target_rule(expression: str, *conditions: str) -> str:
     all_conditions = " ".join(filter(None, conditions))
     return f"http-request set-var(txn.target) {expression}" + (f" if {all_conditions}" if all_conditions else "")
 
 
-class _Maps(Struct, frozen=True):
+class _RoutingMaps(Struct, frozen=True):
     """The contents of the two map files that choose the backend for a request.
 
     `hosts` maps by domain, for domains whose only route is `/`. `paths` maps by domain and path.
@@ -644,8 +660,10 @@ class _Maps(Struct, frozen=True):
     paths: str
 
 
-def _split_routes(routed: Mapping[str, RouteTarget]) -> tuple[dict[str, RouteTarget], dict[str, RouteTarget]]:
-    """Split targets into those for `_Maps.hosts`, by domain, and the others, by `route_key`.
+def _split_host_and_path_routes(
+    routed: Mapping[str, RouteTarget],
+) -> tuple[dict[str, RouteTarget], dict[str, RouteTarget]]:
+    """Split targets into those for `_RoutingMaps.hosts`, by domain, and the others, by `route_key`.
 
     `route_key` has already validated the domains.
     """
@@ -660,14 +678,14 @@ def _split_routes(routed: Mapping[str, RouteTarget]) -> tuple[dict[str, RouteTar
     return hosts, paths
 
 
-def _maps(
+def _render_routing_maps(
     hosts: Mapping[str, RouteTarget], paths: Mapping[str, RouteTarget], answer: Callable[[RouteTarget], str]
-) -> _Maps:
+) -> _RoutingMaps:
     def lines(keys: Mapping[str, RouteTarget]) -> str:
         return "".join([f"{key} {_LEFT_OUT if each.problem else answer(each)}\n" for key, each in keys.items()])
 
     closed = "".join(f"{key} no-route\n" for key in wildcard_exclusion_keys(list(paths.values())) if key not in paths)
-    return _Maps(lines(hosts), lines(paths) + closed)
+    return _RoutingMaps(lines(hosts), lines(paths) + closed)
 
 
 def _choose_http_backend(target: RouteTarget, served: Mapping[str, str]) -> str:
@@ -679,7 +697,7 @@ def _choose_http_backend(target: RouteTarget, served: Mapping[str, str]) -> str:
     return "to-https" if target.name in served else "no-certificate"
 
 
-def _certificates(targets: Iterable[RouteTarget], served: Mapping[str, str], folder: Path) -> str:
+def _render_certificate_list(targets: Iterable[RouteTarget], served: Mapping[str, str], folder: Path) -> str:
     """Return HAProxy's certificate list, with the certificates for IP addresses first.
 
     Each domain uses the certificate of its first target that has one.
@@ -691,26 +709,26 @@ def _certificates(targets: Iterable[RouteTarget], served: Mapping[str, str], fol
     domains: dict[str, list[str]] = {}
     for domain, file in sorted(files.items()):
         domains.setdefault(file, []).append(domain)
-    ordered = sorted(domains.items(), key=lambda item: (not any(map(_is_address, item[1])), item))
+    ordered = sorted(domains.items(), key=lambda item: (not any(map(_is_ip_address, item[1])), item))
     return "".join(
-        f"{folder}/{file} {' '.join(map(bare_name, names[first : first + _MAX_VALUES_PER_LINE]))}\n"
+        f"{folder}/{file} {' '.join(map(validate_unquoted_name, names[first : first + _MAX_VALUES_PER_LINE]))}\n"
         for file, names in ordered
         for first in range(0, len(names), _MAX_VALUES_PER_LINE)
     )
 
 
-def _is_address(domain: str) -> bool:
+def _is_ip_address(domain: str) -> bool:
     return domain.replace(".", "").isdecimal()
 
 
-def _source_acl(acl: str, ranges: Sequence[str]) -> Iterator[str]:
+def _render_source_acl(acl: str, ranges: Sequence[str]) -> Iterator[str]:
     """Yield the lines of an ACL that matches clients in `ranges`. Raises Unencodable."""
     networks = [encode_network(each) for each in ranges]
     for first in range(0, len(networks), _MAX_VALUES_PER_LINE):
         yield f"acl {acl} src {' '.join(networks[first : first + _MAX_VALUES_PER_LINE])}"
 
 
-def _builtin_backends(listening: ListenSettings, surroundings: NodeEnvironment) -> Iterator[tuple[str, str]]:
+def _render_builtin_backends(listening: ListenSettings, surroundings: NodeEnvironment) -> Iterator[tuple[str, str]]:
     """Yield the built-in backends that have no replicas, such as those for ACME challenges and error pages."""
     scheme, _, place = surroundings.api.partition("://")
     api = f"server api {place}" + (" ssl verify none" if scheme == "https" else "")
@@ -736,14 +754,14 @@ def _static_response_rule(status: int, text: str) -> str:
     return f'http-request return status {status} content-type text/plain string "{text}"'
 
 
-def _client_lists(target: RouteTarget, clients: AllowedClients) -> dict[str, frozenset[str]]:
+def _build_client_ip_lists(target: RouteTarget, clients: AllowedClients) -> dict[str, frozenset[str]]:
     # The hash within the target's name is so short that another tenant could find a path that collides with it.
     name = hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()
     lists = {} if clients.admitted is None else {f"{name}.{ADMITTED}": clients.admitted}
     return lists | ({f"{name}.{REFUSED}": clients.refused} if clients.refused else {})
 
 
-def _policy_rules(lists: Iterable[str], surroundings: NodeEnvironment) -> Iterator[str]:
+def _render_network_policy_rules(lists: Iterable[str], surroundings: NodeEnvironment) -> Iterator[str]:
     """Yield the rules that enforce network policies. Requests from the node itself are exempt."""
     for name in lists:
         yield f"acl this_node src 127.0.0.0/8 ::1 {surroundings.own_address}"
@@ -764,12 +782,12 @@ def _admission_rules(
         header = f"Strict-Transport-Security max-age={round(duration_s(route.hsts))}"
         yield f"http-after-response set-header {header} if {{ ssl_fc }} || {{ var(txn.secure) -m bool }}"
     if route.allow_from:
-        yield from _source_acl("allowed", route.allow_from)
+        yield from _render_source_acl("allowed", route.allow_from)
         yield "http-request deny deny_status 403 unless allowed"
     if target.may_hold:
         yield from holding.write_hold_rules(target, ticket, surroundings.folder)
     # Policies depend on the replicas, so they are checked after the wait.
-    yield from _policy_rules(lists, surroundings)
+    yield from _render_network_policy_rules(lists, surroundings)
     if (surroundings.relayed or route.durable_responses) and route.redirect is None:
         # A relay accepts the connection before it knows whether the replica will, and an idle connection may lead to a
         # lost node. Other routes skip retries, which saves the buffer that each retryable request needs.
@@ -791,7 +809,7 @@ def _name_sticky_cookie(target: RouteTarget) -> str:
     return f"{STICKY_COOKIE}_{hashlib.blake2s(target.app.encode(), digest_size=4).hexdigest()}"
 
 
-def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) -> Iterator[str]:
+def _render_backend_rules(target: RouteTarget, access: Access | None, checks: Sequence[str]) -> Iterator[str]:
     route = target.route
     if route.cors is not None:
         yield from headers.write_cors_rules(route.cors)
@@ -800,17 +818,17 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
     if route.cors is not None and route.cors.anonymous_preflight:
         yield headers.write_preflight_rule(route.cors)
     if route.rate_limit is not None:
-        yield from rate_limits.write_rules(target, route.rate_limit)
+        yield from rate_limits.render_rate_limit_rules(target, route.rate_limit)
     yield from checks
     if access is not None:
         yield from _basic_auth_rules(target, access)
     if route.forward_auth is not None:
-        yield from forward_auth.write_rules(target, route.forward_auth)
+        yield from forward_auth.render_forward_auth_rules(target, route.forward_auth)
     if route.cors is not None and not route.cors.anonymous_preflight:
         yield headers.write_preflight_rule(route.cors)
-    stripped = route.stripped
+    stripped = route.stripped_prefix
     if route.redirects or route.rewrites:
-        yield from rewrites.write_normalisation(route.path)
+        yield from rewrites.render_normalisation_rules(route.path)
         stripped = rewrites.normalise(stripped)
     if route.redirects:
         yield from rewrites.write_redirects(route.redirects)
@@ -834,12 +852,12 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
     if target.may_hold and target.is_single:
         yield f"timeout connect {_SINGLE_CONNECT_TIMEOUT_S}s"
     if route.max_body_bytes is not None:
-        yield from body_limit.rules(route.max_body_bytes)
+        yield from body_limit.render_body_limit_rules(route.max_body_bytes)
     if route.compress:
         yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED_TYPES}")
         yield from truncated_responses.for_old_haproxy(truncated_responses.BEFORE_COMPRESSION)
     if stripped:
-        yield f"http-request set-header X-Forwarded-Prefix {quote_format_literal(route.stripped)}"
+        yield f"http-request set-header X-Forwarded-Prefix {quote_format_literal(route.stripped_prefix)}"
         # Other spellings of the same path have a different length.
         yield f"http-request deny deny_status 400 unless {{ path -m beg {quote_word(stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(stripped)}),ltrim(/)]"
@@ -872,7 +890,7 @@ def _basic_auth_rules(target: RouteTarget, access: Access) -> Iterator[str]:
     yield "acl named req.hdr(authorization) -m found"
     yield "http-request track-sc0 req.fhdr(authorization,1),sha2(256) if named"
     is_known = f"named {{ sc0_get_gpt0 eq 1 }} || named {{ http_auth({target.name}) }}"
-    if any(user.by_lua for user in access.users):
+    if any(user.is_verified_by_lua for user in access.users):
         is_known += f" || named {{ lua.apache_login({target.name}) -m bool }}"
     yield f"http-request auth realm {quote_word(target.route.domain)} unless {is_known}"
     yield "http-request sc-set-gpt0(0) 1"
@@ -888,15 +906,15 @@ def list_servers(
         servers[target.name][holding.SERVER] = Server(
             address=holding.backup_server_address(folder),
             weight=target.hold,
-            options=holding.write_server_options(target.route.scheme),
+            options=holding.render_backup_server_options(target.route.scheme),
             reuses_connections=False,
         )
     if (verifier := target.verifier) is not None:
-        name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
+        name, replicas = forward_auth.name_verifier_backend(target), [Replica(each, 1) for each in verifier.backends]
         servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
     if target.route.durable_responses:
         # A write on an idle connection to a lost node would fail, because writes must not be retried.
-        servers[durable.name_backend(target)] = {
+        servers[durable.name_write_backend(target)] = {
             name: replace(server, reuses_connections=False) for name, server in servers[target.name].items()
         }
     return servers
@@ -911,7 +929,7 @@ def _servers(replicas: Sequence[Replica], scheme: str, addresses: Mapping[str, s
         task_id = replica.backend.task_id
         if task_id in addresses:
             weight = replica.weight if largest <= _MAX_WEIGHT else -(-replica.weight * _MAX_WEIGHT // largest)
-            servers[bare_name(task_id)] = Server(
+            servers[validate_unquoted_name(task_id)] = Server(
                 address=server_address(addresses[task_id]), weight=weight, options=options
             )
     return servers

@@ -120,7 +120,7 @@ class RequestDrain:
         async with self._asking:
             if not task_ids <= self._asked or trio.current_time() >= self._asked_at_s + _POLL_S:
                 asked = frozenset[str]().union(*self._waiting)
-                node_ids = [node.id for node in self._get_state().nodes.values() if node.holds_tasks]
+                node_ids = [node.id for node in self._get_state().nodes.values() if node.has_live_tasks]
                 self._busy_by_node = {each: self._busy_by_node.get(each, []) for each in node_ids}
                 async with trio.open_nursery() as nursery:
                     for node_id in node_ids:

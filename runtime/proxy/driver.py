@@ -25,7 +25,7 @@ from consensus.model.domain_settings import DomainSettings
 from consensus.model.namespace import short
 from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.queries.network.domains import get_api_domain
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -36,7 +36,7 @@ from runtime.network.dial import Dialer
 from runtime.network.nft.balance import LocalOverlay
 from runtime.node.conditions import NodeConditions
 from runtime.proxy import holding
-from runtime.proxy.assembly import AssembledConfig, ThisNode, assemble, assemble_servers
+from runtime.proxy.assembly import AssembledConfig, ProxyNodeFacts, assemble, assemble_servers
 from runtime.proxy.config import Config
 from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
 from runtime.proxy.live_servers import LiveServers, has_relays
@@ -45,7 +45,7 @@ from runtime.proxy.login_streams import LoginStreams
 from runtime.proxy.memo import Memo
 from runtime.proxy.old_workers import OldWorkers
 from runtime.proxy.ports import check_free, check_shareable, expand_bind_address
-from runtime.proxy.rejected_routes import choose_reasons, describe_reasons, find_refused
+from runtime.proxy.rejected_routes import bisect_rejected_targets, format_domain_problems, summarize_domain_problems
 from runtime.proxy.relays import Handler, Relays
 from runtime.proxy.request_metrics import RequestMetricsCollector
 from runtime.proxy.route_targets import (
@@ -53,8 +53,8 @@ from runtime.proxy.route_targets import (
     RouteTarget,
     TargetChanges,
     TargetTable,
-    api_target,
-    list_handed_over,
+    build_api_target,
+    list_targets_changing_app,
 )
 from runtime.proxy.workers import count_requests
 from runtime.supervision.error_boundary import collect_failed_units, leave_out_failing
@@ -77,7 +77,7 @@ _CONFIG_INPUTS = ("network_policies", "certificates", "settings", "tenants", "ad
 _LOGIN_INPUTS = ("users", "groups", "revoked_tokens", "second_factors", "cluster")
 
 
-class Certificates(Protocol):
+class CertificateSource(Protocol):
     """Source of the issued TLS certificates, indexed by their keys in the cluster state."""
 
     async def current(self) -> Mapping[str, PemBundle]: ...
@@ -100,7 +100,7 @@ def _render_auxiliary_files(config: Config, certificates: Mapping[str, str]) -> 
     return {**config.files, **lists, **certificates}
 
 
-def _assemble_all(
+def _assemble_isolating_failures(
     targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], AssembledConfig]
 ) -> AssembledConfig:
     """Assemble the configuration for `targets`, disabling all routes of any app that causes an unexpected error."""
@@ -125,7 +125,7 @@ class ProxyDriver:
 
     Args:
         bind: the address of the daemon; see `expand_bind_address`.
-        api, secret, token_key: as in `ThisNode`.
+        api, secret, token_key: as in `ProxyNodeFacts`.
         to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
         gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
         requests: the path of the access log.
@@ -144,7 +144,7 @@ class ProxyDriver:
         requests: Path,
         bind: str,
         api: str,
-        certificates: Certificates,
+        certificates: CertificateSource,
         secret: Callable[[str, str], bytes],
         token_key: Callable[[], bytes],
         local_overlay: Callable[[State, str], LocalOverlay | None],
@@ -174,7 +174,7 @@ class ProxyDriver:
         self._secret_names: set[str] = set()
         """Names, without namespaces, of the secrets that hold the routes' basic authentication users."""
         self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0], gate=gate)
-        self._node = ThisNode(
+        self._node = ProxyNodeFacts(
             node_id=node_id,
             addresses=expand_bind_address(bind),
             api=api,
@@ -216,17 +216,17 @@ class ProxyDriver:
 
     async def run(self) -> None:
         """Run until cancelled, which leaves HAProxy running."""
-        self._fsm.on_touch(self._touch)
+        self._fsm.add_app_change_listener(self._touch)
         self._touched_apps |= set(self._fsm.state.apps)
         try:
-            await self._adopt()
+            await self._adopt_running_proxy()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._old_workers.run)
                 nursery.start_soon(self._login_streams.run)
                 await self._sync_loop(nursery)
                 nursery.cancel_scope.cancel()
         finally:
-            self._fsm.off_touch(self._touch)
+            self._fsm.remove_app_change_listener(self._touch)
             # An error may have interrupted an update, so the next run loads the whole configuration.
             self._table, self._seen, self._serving, self._again_at_s = TargetTable(), State(), None, -math.inf
             self._relays.forget()
@@ -241,7 +241,7 @@ class ProxyDriver:
             except OSError as error:
                 log.warning("proxy_not_removed", reason=str(error))
 
-    async def _adopt(self) -> None:
+    async def _adopt_running_proxy(self) -> None:
         """Adopt a proxy that an earlier daemon left running.
 
         Waits for the local state to catch up first, because the proxy knows more replicas than a stale state does.
@@ -264,13 +264,13 @@ class ProxyDriver:
             if self._wants_reload:
                 self._wants_reload, self._serving, self._again_at_s = False, None, -math.inf
             changes = await self._find_changes(state)
-            if not changes.is_empty or trio.current_time() >= self._again_at_s:
+            if not changes.is_database_empty or trio.current_time() >= self._again_at_s:
                 async with self._updating:
                     if self._is_removed:
                         return
                     is_small = bool(changes.targets) and not changes.needs_full_update
-                    if not (is_small and await self._change_servers(changes.targets)):
-                        await self._update(state, nursery)
+                    if not (is_small and await self._try_update_servers_only(changes.targets)):
+                        await self._run_full_update(state, nursery)
             self._is_taken_over, self._is_in_round = True, False
             if self._again_at_s > self._reload_after_s:
                 self._applied_index = index
@@ -279,11 +279,11 @@ class ProxyDriver:
             self._haproxy.truncate_messages()
             self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
             with self._waiting as wait:
-                await self._fsm.wait_for_change(**self._select_inputs(state))
+                await self._fsm.wait_for_change(**self._select_watched_tables(state))
             if wait.cancelled_caught and self._serving is not None:
                 await self._check_process()
 
-    def _select_inputs(self, state: State) -> dict[str, object]:
+    def _select_watched_tables(self, state: State) -> dict[str, object]:
         """Return the tables that `_find_changes` compares, by name."""
         return state.select(*_TARGET_INPUTS, *_CONFIG_INPUTS, *(_LOGIN_INPUTS if self._has_logins else ()), "secrets")
 
@@ -310,7 +310,7 @@ class ProxyDriver:
         """Return the possible changes to the configuration since the last call."""
         before, self._seen = self._seen, state
         touched, self._touched_apps = self._touched_apps, set()
-        apps = self._table.affected(state, touched)
+        apps = self._table.find_affected_apps(state, touched)
         if len(apps) <= _MAX_APPS_INLINE:
             changes = self._table.update(state, apps)
         else:
@@ -330,7 +330,7 @@ class ProxyDriver:
             changed |= not self._secret_names.isdisjoint(map(short, state.secrets.diff(before.secrets)))
         return replace(changes, needs_full_update=True) if changed else changes
 
-    async def _change_servers(self, targets: Sequence[RouteTarget]) -> bool:
+    async def _try_update_servers_only(self, targets: Sequence[RouteTarget]) -> bool:
         """Update only the servers of `targets`, ignoring other routes. Return False if a full update is needed.
 
         A full update is needed while an update is pending or a problem is being reported, and for replicas behind
@@ -346,7 +346,9 @@ class ProxyDriver:
                 return False
             if self._live.needs_reload(servers):
                 return False
-            await self._send_to_all_workers(self._live.changes(servers, servers), self._live.list_changed(servers))
+            await self._send_to_all_workers(
+                self._live.changes(servers, servers), self._live.list_changed_targets(servers)
+            )
             await self._delete_unused()
             config = replace(serving.config, servers={**known, **servers})
             await self._haproxy.save(await trio.to_thread.run_sync(lambda: config.text))
@@ -363,7 +365,7 @@ class ProxyDriver:
     def _reset(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
         self._memo, self._written = Memo(), {}
-        self._old_workers.record_guards(frozenset())
+        self._old_workers.record_access_rules(frozenset())
         self._login_streams.note({}, NO_LOGINS)
         self._notify_route_change()
 
@@ -415,7 +417,7 @@ class ProxyDriver:
         requests until then. While the proxy lags behind the state, all replicas count as busy, because the proxy may
         not be queueing their requests yet.
         """
-        if self._held and not await self._catch_up():
+        if self._held and not await self._wait_until_tasks_applied():
             return sorted(task_ids)
         processes = await self._haproxy.processes() if self._held else None
         busy = {replica for name in self._live.handed_over for replica in self._live.present[name]}
@@ -435,7 +437,7 @@ class ProxyDriver:
                 await self._round_ended.wait()
         return self._applied_index >= index
 
-    async def _catch_up(self) -> bool:
+    async def _wait_until_tasks_applied(self) -> bool:
         """Wait briefly for the proxy to reflect the current tasks. Return whether it does."""
         with trio.move_on_after(_CATCH_UP_S) as wait:
             if self._is_in_round:
@@ -444,14 +446,14 @@ class ProxyDriver:
                 await self._round_ended.wait()
         return not wait.cancelled_caught
 
-    async def _update(self, state: State, nursery: trio.Nursery) -> None:
+    async def _run_full_update(self, state: State, nursery: trio.Nursery) -> None:
         """Sync HAProxy with `state`, and report any unserved domains as a node condition."""
         self._again_at_s = math.inf
         targets = self._table.targets
         self._has_logins = any(target.route.login_groups for target in targets)
         self._secret_names = {short(each.route.basic_auth) for each in targets if each.route.basic_auth is not None}
         if (domain := get_api_domain(state)) is not None:
-            targets = (*targets, api_target(domain, is_served=self._to_api is not None))
+            targets = (*targets, build_api_target(domain, is_served=self._to_api is not None))
         problems: dict[str, str] = {}
         try:
             if targets:
@@ -463,7 +465,7 @@ class ProxyDriver:
         except (ProxyError, OSError) as error:
             problems = {"": str(error)[:_MAX_MESSAGE]}
         if problems:
-            self._conditions.set(ConditionKind.DOMAINS_CLOSED, describe_reasons(problems), domains=problems)
+            self._conditions.set(ConditionKind.DOMAINS_CLOSED, format_domain_problems(problems), domains=problems)
             self._again_at_s = min(self._again_at_s, trio.current_time() + self._backoff.next_s())
         else:
             self._conditions.clear(ConditionKind.DOMAINS_CLOSED)
@@ -476,9 +478,9 @@ class ProxyDriver:
         """
         find_program()
         folder = await trio.to_thread.run_sync(self._folder.open)
-        settings = section_of(state.settings, DomainSettings)
+        settings = read_settings_section(state.settings, DomainSettings)
         opened, problems = await self._ports_to_open(settings)
-        floating = self._list_floating(state, opened, problems)
+        floating = self._list_floating_addresses(state, opened, problems)
         bundles, overlay = await self._certificates.current(), self._overlay
 
         def assemble_some(some: Sequence[RouteTarget]) -> AssembledConfig:
@@ -495,28 +497,28 @@ class ProxyDriver:
                 memo=self._memo,
             )
 
-        assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
+        assembled = await trio.to_thread.run_sync(_assemble_isolating_failures, targets, assemble_some)
         with_login = {target.name: target.route for target in targets if target.route.login_groups}
         self._login_streams.note(with_login, assembled.logins)
         await self._relays.update(assembled.relayed, nursery, api=self._to_api if settings.api else None)
         try:
             await self._apply(assembled.config, assembled.certificates)
         except ConfigRefused:
-            refused = await self._find_refused(
+            refused = await self._find_rejected_targets(
                 [each for each in targets if each.name in assembled.config.servers], assemble_some
             )
             if not refused:
                 raise
             self._refused |= {assembled.digests[name]: f"haproxy refuses it: {why}" for name, why in refused.items()}
-            assembled = await trio.to_thread.run_sync(_assemble_all, targets, assemble_some)
+            assembled = await trio.to_thread.run_sync(_assemble_isolating_failures, targets, assemble_some)
             await self._apply(assembled.config, assembled.certificates)
         self._refused = {each: self._refused[each] for each in assembled.digests.values() if each in self._refused}
         if self._serving is not None and self._serving.config is assembled.config:
             self._held = opened
             await trio.to_thread.run_sync(write_private, folder / "ports", json.dumps(sorted(opened)))
-        return ({"": "; ".join(problems)} if problems else {}) | choose_reasons(assembled.problems)
+        return ({"": "; ".join(problems)} if problems else {}) | summarize_domain_problems(assembled.problems)
 
-    async def _find_refused(
+    async def _find_rejected_targets(
         self, targets: Sequence[RouteTarget], assemble_some: Callable[[Sequence[RouteTarget]], AssembledConfig]
     ) -> dict[str, str]:
         """Return HAProxy's error for each target that it rejects, by target name.
@@ -534,7 +536,7 @@ class ProxyDriver:
                 return str(error)
             return ""
 
-        return {} if await check(()) else await find_refused(targets, check)
+        return {} if await check(()) else await bisect_rejected_targets(targets, check)
 
     async def _ports_to_open(self, settings: DomainSettings) -> tuple[frozenset[int], list[str]]:
         """Return the ports that are free or already open in the proxy, and the reasons why the others are not."""
@@ -545,7 +547,7 @@ class ProxyDriver:
                     check_free(self._node.addresses, port)
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
-                holder = self._fsm.state.find_publisher(PublishedPort(port, "tcp"))
+                holder = self._fsm.state.find_app_publishing_port(PublishedPort(port, "tcp"))
                 by = f", app {holder} publishes it" if holder and error.errno == errno.EADDRINUSE else ""
                 problems.append(f"port {port} cannot be opened for domains: {reason}{by}")
             else:
@@ -556,7 +558,7 @@ class ProxyDriver:
             raise ProxyError("; ".join(problems))
         return frozenset(opened), problems
 
-    def _list_floating(self, state: State, ports: Set[int], problems: list[str]) -> tuple[str, ...]:
+    def _list_floating_addresses(self, state: State, ports: Set[int], problems: list[str]) -> tuple[str, ...]:
         """Return the floating addresses that need their own sockets. Report any that are in use in `problems`."""
         usable = []
         for address in list_uncovered(state, self._node.addresses):
@@ -579,16 +581,16 @@ class ProxyDriver:
         if serving is not None:
             needs_reload = self._live.needs_reload(config.servers)
             # A route reaches its new app only after the reload. Until then, the old app serves it while draining.
-            self._live.handed_over = list_handed_over(self._live.present, config.servers)
+            self._live.handed_over = list_targets_changing_app(self._live.present, config.servers)
             deferred = self._live.handed_over | self._list_held_until_reload(serving.config, config)
             targets = [name for name in self._live.present if name not in deferred]
-            changed = self._live.list_changed(config.servers)
-            commands = chain(self._address_changes(config), self._live.changes(config.servers, targets))
+            changed = self._live.list_changed_targets(config.servers)
+            commands = chain(self._make_acl_update_commands(config), self._live.changes(config.servers, targets))
             await self._send_to_all_workers(commands, changed)
             await self._delete_unused()
             same = (serving.config.sections, serving.config.files) == (config.sections, config.files)
             if same and not needs_reload:
-                await self._renew_certificates(serving.certificates, certificates)
+                await self._load_renewed_certificates(serving.certificates, certificates)
                 await self._haproxy.save(config.text)
                 self._serving = _LoadedConfig(config=config, certificates=certificates)
                 self._notify_route_change()
@@ -604,7 +606,7 @@ class ProxyDriver:
         await self._haproxy.use(config.text)
         self._reload_after_s = trio.current_time() + RELOAD_PAUSE_S
         self._serving, self._live = _LoadedConfig(config=config, certificates=certificates), LiveServers(config.servers)
-        self._old_workers.record_guards(config.guards)
+        self._old_workers.record_access_rules(config.guards)
         self._notify_route_change()
         await self._old_workers.limit()
 
@@ -618,7 +620,7 @@ class ProxyDriver:
             and (old[name] != new[name] or self._live.needs_reload({name: servers}))
         }
 
-    def _address_changes(self, config: Config) -> Iterator[str]:
+    def _make_acl_update_commands(self, config: Config) -> Iterator[str]:
         """Yield the runtime commands that update `Config.addresses`. The files are written before the next reload."""
         assert self._serving is not None
         for name, before in self._serving.config.addresses.items():
@@ -659,7 +661,7 @@ class ProxyDriver:
             raise ProxyError("haproxy is starting")
         newest, *others = processes.workers
         for target in filter(self._live.is_held, not_held):
-            await self._haproxy.ask(f"@!{newest} {holding.write_reset(target, self._folder.path)}")
+            await self._haproxy.ask(f"@!{newest} {holding.make_deadline_reset_command(target, self._folder.path)}")
         for worker in others:
             for target in changed:
                 await self._haproxy.ask(f"@!{worker} add acl {self._folder.path}/{holding.OUTDATED} {target}")
@@ -678,7 +680,7 @@ class ProxyDriver:
             if (await self._haproxy.ask(f"@1 {command}")).startswith("Server deleted"):
                 del self._live.left[target][replica]
 
-    async def _renew_certificates(self, before: Mapping[str, str], certificates: Mapping[str, str]) -> None:
+    async def _load_renewed_certificates(self, before: Mapping[str, str], certificates: Mapping[str, str]) -> None:
         """Load renewed certificates into the running worker, under their existing file names. Raises ProxyError."""
         for name, content in certificates.items():
             if before.get(name) == content:

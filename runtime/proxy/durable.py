@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from runtime.proxy.encoding import bare_name
+from runtime.proxy.encoding import validate_unquoted_name
 from runtime.proxy.holding import WAS_RESENT
 from runtime.proxy.route_targets import RouteTarget
 
@@ -160,22 +160,24 @@ end)
 """
 
 
-def name_backend(target: RouteTarget) -> str:
+def name_write_backend(target: RouteTarget) -> str:
     """Return the name of the backend for the target's writes."""
     return target.name + _SUFFIX
 
 
-def name_target(backend: str) -> str:
+def parse_target_name(backend: str) -> str:
     """Return the name of the target to which a backend belongs."""
     return backend.removesuffix(_SUFFIX)
 
 
-def write_script(folder: Path) -> str:
+def render_lua_script(folder: Path) -> str:
     return f'local SOCKET, TIMEOUT_S, TAIL_BYTES = "unix@{folder}/{SOCKET}", {TIMEOUT_S}, {_TAIL_BYTES}\n{_LUA}'
 
 
-def write_map(targets: Iterable[RouteTarget]) -> str:
-    return "".join(f"{target.name} {name_backend(target)}\n" for target in targets if target.route.durable_responses)
+def render_write_backend_map(targets: Iterable[RouteTarget]) -> str:
+    return "".join(
+        f"{target.name} {name_write_backend(target)}\n" for target in targets if target.route.durable_responses
+    )
 
 
 def write_backend_selector(target: str, condition: str, folder: Path) -> str:
@@ -187,10 +189,10 @@ def write_backend_selector(target: str, condition: str, folder: Path) -> str:
     return f"use_backend %[{twin}] if !{{ method GET HEAD OPTIONS TRACE }} {{ {twin} -m found }} {condition}".rstrip()
 
 
-def write_rules(target: RouteTarget) -> Iterator[str]:
+def render_write_backend_rules(target: RouteTarget) -> Iterator[str]:
     """Yield the extra lines that precede the normal backend's lines in the write backend. Raises Unencodable."""
     # The response to a resent request was already confirmed by the worker that received the resent request.
-    namespace, is_success = bare_name(target.namespace), f"{{ status 200:399 }} !{WAS_RESENT}"
+    namespace, is_success = validate_unquoted_name(target.namespace), f"{{ status 200:399 }} !{WAS_RESENT}"
     yield f"filter lua.durable_body {namespace}"
     # Behind a filter, the kernel would otherwise wait 200 ms for more data after each chunk of a stream.
     yield "option http-no-delay"

@@ -30,7 +30,7 @@ def quote_format_literal(text: str) -> str:
     return quote_word(text.replace("%", "%%"))
 
 
-def bare_name(text: str) -> str:
+def validate_unquoted_name(text: str) -> str:
     """Validate and return a backend, server or domain name. Maps, lists and commands do not support quoting."""
     if not _NAME.fullmatch(text):
         raise Unencodable(f"expected a name of letters, digits, . _ and -, got {text[:100]!r}")
@@ -54,11 +54,11 @@ def encode_network(text: str) -> str:
     raise Unencodable(f"expected a range of addresses such as 10.0.0.0/8, got {text[:100]!r}")
 
 
-def path_key(domain: str, path: bytes, *, exact: bool) -> str:
+def make_path_map_key(domain: str, path: bytes, *, exact: bool) -> str:
     """Return the HAProxy map key for a domain and a URL-decoded path.
 
     The key of a wildcard domain begins with a dot. Paths are hex-encoded, so that no byte is read as syntax. Keys for
     exact paths end with a dot, as do the lookup keys of requests.
     """
     whole = (path if exact else path.rstrip(b"/")) + b"/"
-    return f"{bare_name(domain).removeprefix('*')}/{whole.hex().upper()}{'.' if exact else ''}"
+    return f"{validate_unquoted_name(domain).removeprefix('*')}/{whole.hex().upper()}{'.' if exact else ''}"

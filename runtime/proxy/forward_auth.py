@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from consensus.model.forward_auth import FRAMING_HEADERS, OWN_HOST, ForwardAuth
-from runtime.proxy.auth_servers import Verifier
+from runtime.proxy.auth_servers import ResolvedAuthServer
 from runtime.proxy.encoding import Unencodable, quote_word
 from runtime.proxy.route_targets import RouteTarget
 
@@ -242,7 +242,7 @@ end)
 """
 
 
-def name_backend(target: RouteTarget) -> str:
+def name_verifier_backend(target: RouteTarget) -> str:
     """Return the backend name for the target's verifier.
 
     The name has no colon, so request metrics do not attribute the backend to an app.
@@ -250,7 +250,7 @@ def name_backend(target: RouteTarget) -> str:
     return f"verifier-{hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()}"
 
 
-def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
+def render_forward_auth_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
     """Yield the forward authentication rules for the target's own backend. Raises Unencodable."""
     for field, problem in auth.problems():
         raise Unencodable(f"login.forward.{field}: {problem}")
@@ -258,7 +258,7 @@ def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
         raise Unencodable("login.forward: its server was not looked up")
     # Reject path traversal: the server might allow `/public/../admin` under a rule for `/public`.
     yield f"http-request deny deny_status 400 if {{ path -m reg {quote_word(PATH_TRAVERSAL)} }} || !{{ path -m beg / }}"
-    yield f"http-request lua.forward_auth {name_backend(target)}"
+    yield f"http-request lua.forward_auth {name_verifier_backend(target)}"
     text = "The login server of this address does not respond.\\n"
     is_verified = "{ var(txn.verified) -m bool }"
     yield f'http-request return status 503 content-type text/plain string "{text}" unless {is_verified}'
@@ -266,7 +266,7 @@ def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
         yield "http-response lua.forward_auth_cookies if { var(txn.verifier_cookies) -m found }"
 
 
-def write_backend() -> Iterator[str]:
+def render_verifier_backend() -> Iterator[str]:
     """Yield the lines of a verifier's backend, without its servers."""
     yield "balance roundrobin"
     yield f"timeout server {TIMEOUT_S}s"
@@ -276,7 +276,7 @@ def write_backend() -> Iterator[str]:
     yield "retry-on conn-failure empty-response"
 
 
-def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
+def render_verifier_frontend(folder: Path, user: str | None) -> Iterator[str]:
     """Yield the lines of the frontend that the script connects to. `user` is the workers' user, if any."""
     yield f"bind unix@{folder}/{_SOCKET} mode 600" + (f" user {quote_word(user)}" if user else "")
     yield f"http-request set-var(txn.verifier) req.hdr({_VERIFIER_HEADER})"
@@ -286,50 +286,52 @@ def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
     yield "use_backend %[var(txn.verifier)] if { var(txn.verifier) -m beg verifier- }"
 
 
-def write_script(targets: Iterable[RouteTarget], folder: Path) -> str:
+def render_lua_script(targets: Iterable[RouteTarget], folder: Path) -> str:
     """Return the Lua script for the targets that have a verifier, or "" if there are none."""
     routes = [
-        f"  [{_encode(name_backend(target))}] = {_encode_route(target, auth, target.verifier)},\n"
+        f"  [{_quote_lua_string(name_verifier_backend(target))}] = {_encode_route_as_lua(target, auth, target.verifier)},\n"
         for target in targets
         if (auth := target.route.forward_auth) is not None and target.verifier is not None
     ]
     if not routes:
         return ""
     return (
-        f"local SOCKET, CHOICE = {_encode(f'unix@{folder}/{_SOCKET}')}, {_encode(_VERIFIER_HEADER)}\n"
+        f"local SOCKET, CHOICE = {_quote_lua_string(f'unix@{folder}/{_SOCKET}')}, {_quote_lua_string(_VERIFIER_HEADER)}\n"
         f"local TIMEOUT_S, REPLY_BYTES = {TIMEOUT_S}, {_REPLY_BYTES}\n"
-        f"local FRAMING = {_encode_set(FRAMING_HEADERS)}\n"
+        f"local FRAMING = {_encode_lua_set(FRAMING_HEADERS)}\n"
         f"local ROUTES = {{\n{''.join(routes)}}}\n{_LUA}"
     )
 
 
-def _encode_route(target: RouteTarget, auth: ForwardAuth, verifier: Verifier) -> str:
+def _encode_route_as_lua(target: RouteTarget, auth: ForwardAuth, verifier: ResolvedAuthServer) -> str:
     server = auth.server
     fields = {
-        "backend": _encode(name_backend(target)),
-        "scheme": _encode(server.scheme),
-        "host": _encode("" if server.host == OWN_HOST else server.host + (f":{server.port}" if server.port else "")),
-        "target": _encode(verifier.target or server.target),
-        "style": _encode(auth.style),
-        "method": _encode(auth.method),
-        "signin": _encode(auth.signin or ""),
+        "backend": _quote_lua_string(name_verifier_backend(target)),
+        "scheme": _quote_lua_string(server.scheme),
+        "host": _quote_lua_string(
+            "" if server.host == OWN_HOST else server.host + (f":{server.port}" if server.port else "")
+        ),
+        "target": _quote_lua_string(verifier.target or server.target),
+        "style": _quote_lua_string(auth.style),
+        "method": _quote_lua_string(auth.method),
+        "signin": _quote_lua_string(auth.signin or ""),
         "keep_location": str(auth.keep_location).lower(),
         "request_headers": _encode_headers(auth.request_headers),
         "response_headers": _encode_headers(auth.response_headers),
-        "cookies": _encode_set(auth.cookies),
+        "cookies": _encode_lua_set(auth.cookies),
     }
     return "{" + ", ".join(f"{name} = {value}" for name, value in fields.items()) + "}"
 
 
 def _encode_headers(names: Iterable[str]) -> str:
-    return "{" + ", ".join(_encode(name.lower().replace("_", "-")) for name in names) + "}"
+    return "{" + ", ".join(_quote_lua_string(name.lower().replace("_", "-")) for name in names) + "}"
 
 
-def _encode_set(items: Iterable[str]) -> str:
-    return "{" + ", ".join(f"[{_encode(item)}] = true" for item in sorted(items)) + "}"
+def _encode_lua_set(items: Iterable[str]) -> str:
+    return "{" + ", ".join(f"[{_quote_lua_string(item)}] = true" for item in sorted(items)) + "}"
 
 
-def _encode(text: str) -> str:
+def _quote_lua_string(text: str) -> str:
     """Encode `text` as a Lua string literal."""
     plain = (chr(byte) if 32 <= byte < 127 and byte not in b'"\\' else f"\\{byte:03}" for byte in text.encode())
     return f'"{"".join(plain)}"'

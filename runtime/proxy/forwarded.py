@@ -25,7 +25,7 @@ _MAPPED = (r"(?i)(^|[, ])::ffff:([0-9]+\.)", r"\1\2")
 _ADDRESS = quote_word(r"^(([0-9]{1,3}\.){3}[0-9]{1,3}(:[0-9]{1,5})?|[0-9a-fA-F]{0,4}:[0-9a-fA-F:.]+)$")
 
 
-def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
+def render_forwarded_header_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
     """Yield the frontend's header rules for `scheme`.
 
     If `has_proxies` is true, clients that match the ACL `from_proxy` are trusted to set the headers.
@@ -43,15 +43,15 @@ def forwarded_rules(scheme: str, *, has_proxies: bool) -> Iterator[str]:
         yield f"http-request set-header X-Forwarded-Port {given_port} if {{ req.hdr(host) -m sub : }} {names_port}"
         return
     yield "http-request set-var(txn.secure) bool(true) if { req.hdr(x-forwarded-proto) -i https }"
-    yield from _find_client()
-    yield from (_set_default(name, value) for name, value in values.items())
-    yield _set_default("X-Forwarded-Port", given_port, names_port)
-    yield _set_default("X-Forwarded-Port", "443", "{ req.hdr(x-forwarded-proto) -i https wss }")
-    yield _set_default("X-Forwarded-Port", usual_port)
+    yield from _render_client_ip_rules()
+    yield from (_render_default_header_rule(name, value) for name, value in values.items())
+    yield _render_default_header_rule("X-Forwarded-Port", given_port, names_port)
+    yield _render_default_header_rule("X-Forwarded-Port", "443", "{ req.hdr(x-forwarded-proto) -i https wss }")
+    yield _render_default_header_rule("X-Forwarded-Port", usual_port)
     yield from (f"http-request set-header {name} {value}" for name, value in own.items())
 
 
-def _find_client() -> Iterator[str]:
+def _render_client_ip_rules() -> Iterator[str]:
     """Append the peer to `X-Forwarded-For`, and make the rightmost untrusted address in it the request's source.
 
     As with nginx's `real_ip_recursive`, an entry that is not an address ends the search at the proxy that wrote it.
@@ -79,5 +79,5 @@ def _replace(sample: str, *replacements: tuple[str, str]) -> str:
     return quote_word(sample + "".join(f",regsub('{pattern}','{text}',g)" for pattern, text in replacements))
 
 
-def _set_default(name: str, value: str, condition: str = "") -> str:
+def _render_default_header_rule(name: str, value: str, condition: str = "") -> str:
     return f"http-request set-header {name} {value} if !{{ req.hdr({name.lower()}) -m found }} {condition}".rstrip()

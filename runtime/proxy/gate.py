@@ -50,10 +50,12 @@ class ResponseGate:
                 greeted_s = trio.current_time()
                 await stream.send_all(b"ready\n")
                 if question := _REQUEST_LINE.fullmatch(await _read_line(stream)):
-                    is_confirmed = await self._decide(question[1].decode(), greeted_s - int(question[2]) / 1000)
+                    is_confirmed = await self._wait_for_replication(
+                        question[1].decode(), greeted_s - int(question[2]) / 1000
+                    )
                     await stream.send_all(b"confirmed\n" if is_confirmed else b"failed\n")
 
-    async def _decide(self, namespace: str, began_s: float) -> bool:
+    async def _wait_for_replication(self, namespace: str, began_s: float) -> bool:
         self._waiting[namespace] += 1
         try:
             if self._waiting[namespace] > MAX_WAITING:

@@ -114,7 +114,7 @@ class Haproxy:
         return self._folder / "pid"
 
     def is_alive(self) -> bool:
-        return self._pid() is not None
+        return self._read_master_pid() is not None
 
     async def processes(self) -> Processes | None:
         """Return HAProxy's processes, or None if it is not running.
@@ -129,12 +129,12 @@ class Haproxy:
                     answer = ""
                 if (master := _MASTER.search(answer)) is not None:
                     return _parse_processes(master, answer)
-                if self._pid() is None:
+                if self._read_master_pid() is None:
                     return None
                 await trio.sleep(_POLL_S)
         raise ProxyError("haproxy is running, but does not respond")
 
-    def _pid(self) -> int | None:
+    def _read_master_pid(self) -> int | None:
         """Return the PID of the most recently started master, or None if it has exited."""
         try:
             pid = int(self.pid_file.read_text())
@@ -146,13 +146,13 @@ class Haproxy:
     def find_log(self) -> Path | None:
         """Return the current path of the running HAProxy's access log, read from /proc, or None if not running."""
         with suppress(OSError):
-            return None if (pid := self._pid()) is None else Path(f"/proc/{pid}/fd/1").readlink()
+            return None if (pid := self._read_master_pid()) is None else Path(f"/proc/{pid}/fd/1").readlink()
         return None
 
     def is_outdated(self) -> bool:
         """Return whether the binary was replaced since HAProxy started, for example by a package update."""
         try:
-            return os.readlink(f"/proc/{self._pid()}/exe").endswith(" (deleted)")
+            return os.readlink(f"/proc/{self._read_master_pid()}/exe").endswith(" (deleted)")
         except OSError:
             return False
 
@@ -233,7 +233,7 @@ class Haproxy:
                 restore_signals=False,
             )
         with trio.move_on_after(_START_TIMEOUT_S):
-            while self._pid() is not None:
+            while self._read_master_pid() is not None:
                 if await self._has_serving_worker():
                     return
                 await trio.sleep(_POLL_S)
@@ -266,14 +266,14 @@ class Haproxy:
 
     async def stop(self, *, at_once: bool = False) -> None:
         """Stop HAProxy gracefully after its current requests, or immediately if `at_once` is true."""
-        pid = self._pid()
+        pid = self._read_master_pid()
         if pid is None:
             return
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM if at_once else signal.SIGUSR1)
         if at_once:
             with trio.move_on_after(_START_TIMEOUT_S):
-                while self._pid() is not None:  # noqa: ASYNC110 - another process ends
+                while self._read_master_pid() is not None:  # noqa: ASYNC110 - another process ends
                     await trio.sleep(_POLL_S)
 
 

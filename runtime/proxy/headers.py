@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from consensus.model.quantity import duration_s
 from consensus.model.route_headers import Cors, RouteHeaders
-from runtime.proxy.encoding import bare_name, quote_format_literal, quote_word
+from runtime.proxy.encoding import quote_format_literal, quote_word, validate_unquoted_name
 
 _IS_PREFLIGHT = "{ method OPTIONS } { req.fhdr(origin) -m found } { req.fhdr(access-control-request-method) -m found }"
 
@@ -21,7 +21,7 @@ def write_request_rules(headers: RouteHeaders) -> Iterator[str]:
     values = {name: value and quote_format_literal(value) for name, value in headers.request.items()}
     for name, value in (values | ({headers.user: "%[var(txn.basic_user)]"} if headers.user else {})).items():
         # CGI and WSGI read underscores in names as hyphens, so clients must not send those spellings either.
-        spellings = bare_name(name).replace("_", "-").replace("-", "[-_]")
+        spellings = validate_unquoted_name(name).replace("_", "-").replace("-", "[-_]")
         if spellings != name or not value:
             yield f"http-request del-header {quote_word(f'(?i)^{spellings}$')} -m reg"
         if value:
@@ -31,18 +31,18 @@ def write_request_rules(headers: RouteHeaders) -> Iterator[str]:
 def write_response_rules(headers: RouteHeaders) -> Iterator[str]:
     for name, value in headers.response.items():
         if not value:
-            yield f"http-after-response del-header {bare_name(name)}"
+            yield f"http-after-response del-header {validate_unquoted_name(name)}"
         elif name.lower() == "strict-transport-security":
             # RFC 6797, §7.2 forbids it over plain HTTP.
-            yield _set(name, value) + " if { ssl_fc } || { var(txn.secure) -m bool }"
+            yield _set_response_header_rule(name, value) + " if { ssl_fc } || { var(txn.secure) -m bool }"
         else:
-            yield _set(name, value)
+            yield _set_response_header_rule(name, value)
 
 
 def write_cors_rules(cors: Cors) -> Iterator[str]:
     """Yield the rules that add CORS headers to all responses."""
     if "*" in cors.origins:
-        yield _set("Access-Control-Allow-Origin", "*")
+        yield _set_response_header_rule("Access-Control-Allow-Origin", "*")
     elif cors.origins:
         yield from (f"acl cors_origin req.fhdr(origin) -m str -- {quote_word(origin)}" for origin in cors.origins)
         yield "http-request set-var(txn.origin) req.fhdr(origin) if cors_origin { req.fhdr_cnt(origin) eq 1 }"
@@ -50,9 +50,9 @@ def write_cors_rules(cors: Cors) -> Iterator[str]:
         yield f"http-after-response set-header Access-Control-Allow-Origin %[var(txn.origin)] if {is_allowed}"
     yield "http-after-response add-header Vary Origin unless { res.hdr(vary) -i -m str origin }"
     if cors.credentials:
-        yield _set("Access-Control-Allow-Credentials", "true")
+        yield _set_response_header_rule("Access-Control-Allow-Credentials", "true")
     if cors.expose_headers:
-        yield _set("Access-Control-Expose-Headers", ",".join(cors.expose_headers))
+        yield _set_response_header_rule("Access-Control-Expose-Headers", ",".join(cors.expose_headers))
 
 
 def write_preflight_rule(cors: Cors) -> str:
@@ -67,5 +67,5 @@ def write_preflight_rule(cors: Cors) -> str:
     return f"http-request return status 200 content-type text/plain string OK{headers} if {_IS_PREFLIGHT}"
 
 
-def _set(name: str, value: str) -> str:
-    return f"http-after-response set-header {bare_name(name)} {quote_format_literal(value)}"
+def _set_response_header_rule(name: str, value: str) -> str:
+    return f"http-after-response set-header {validate_unquoted_name(name)} {quote_format_literal(value)}"

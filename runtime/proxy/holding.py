@@ -1,7 +1,7 @@
 """Generates the HAProxy rules and Lua that hold (queue) requests while their app is briefly unavailable.
 
-Each backend has a backup server, `SERVER`, whose weight encodes the route's `Hold` state. A hold therefore starts and
-ends without a reload, and no Lua runs while the weight is 0.
+Each backend has a backup server, `SERVER`, whose weight encodes the route's `HoldReason` state. A hold therefore starts
+and ends without a reload, and no Lua runs while the weight is 0.
 
 The backup server forwards through a Unix socket to the same backend in the newest worker. Two kinds of requests are
 resent this way. The first kind failed to connect to a lost replica: these are already past the hold rules, and could
@@ -19,7 +19,7 @@ from pathlib import Path
 
 from consensus.model.http_route import MAX_TIMEOUT_S
 from runtime.proxy.encoding import quote_word
-from runtime.proxy.route_targets import Hold, RouteTarget
+from runtime.proxy.route_targets import HoldReason, RouteTarget
 
 FILE = "holding.lua"
 FRONTEND = "resent"
@@ -136,7 +136,7 @@ end, 2)
 """
 
 
-def with_lua(*lines: str) -> tuple[str, ...]:
+def wrap_in_lua_check(*lines: str) -> tuple[str, ...]:
     """Wrap `lines` in a check for Lua support.
 
     Holding is on by default, so it must not break HAProxy builds without Lua.
@@ -144,7 +144,7 @@ def with_lua(*lines: str) -> tuple[str, ...]:
     return ".if feature(LUA)", *lines, ".endif"
 
 
-def make_ticket(target: RouteTarget, *, app_has_login: bool) -> str:
+def make_resend_ticket(target: RouteTarget, *, app_has_login: bool) -> str:
     """Return the ticket that identifies the target's backend for resent requests.
 
     Resent requests skip authentication, so the ticket changes whenever the authentication settings do.
@@ -153,11 +153,11 @@ def make_ticket(target: RouteTarget, *, app_has_login: bool) -> str:
     return hashlib.blake2s(repr(identity).encode(), digest_size=16).hexdigest()
 
 
-def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -> dict[str, str]:
+def make_lua_and_map_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -> dict[str, str]:
     """Return the Lua script and its map files, by file name. `tickets` maps each ticket to its backend."""
     per_node = min(MAX_PER_NODE, max_connections // 4)
     constants = (
-        f'local SERVER, PROBE_AGENT, FOR_DEPENDENCY = "{SERVER}", "{PROBE_AGENT}", {Hold.FOR_DEPENDENCY}\n'
+        f'local SERVER, PROBE_AGENT, FOR_DEPENDENCY = "{SERVER}", "{PROBE_AGENT}", {HoldReason.FOR_DEPENDENCY}\n'
         f'local DEADLINES = "{folder}/{_DEADLINES}"\n'
         f"local MAX_PER_ROUTE, MAX_PER_NODE, FAIR_SHARE = {MAX_PER_ROUTE}, {per_node}, {_FAIR_SHARE}\n"
     )
@@ -169,7 +169,7 @@ def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -
     }
 
 
-def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
+def render_resend_frontend(folder: Path, user: str | None) -> Iterator[str]:
     """Yield the lines that accept a resent request and set its `txn.target`. `user` is the workers' user, if any."""
     yield f"bind {backup_server_address(folder)} accept-proxy mode 600" + (f" user {quote_word(user)}" if user else "")
     yield TICKET_FORMAT
@@ -182,7 +182,7 @@ def backup_server_address(folder: Path) -> str:
     return f"unix@{folder}/{_SOCKET}"
 
 
-def write_server_options(scheme: str) -> str:
+def render_backup_server_options(scheme: str) -> str:
     """Return the options for the backup server `SERVER`. gRPC needs HTTP/2 end to end."""
     protocol = "" if scheme == "http" else " proto h2 ws h1"
     return f" backup send-proxy-v2 proxy-v2-options unique-id{protocol}"
@@ -193,7 +193,7 @@ def write_hold_rules(target: RouteTarget, ticket: str, folder: Path) -> Iterator
     route = target.route
     yield f"http-request set-var(txn.ticket) str({ticket})"
     is_outdated = f"{{ stopping }} {{ be_name -f {folder}/{OUTDATED} }}"
-    yield from with_lua(
+    yield from wrap_in_lua_check(
         f"http-request lua.hold {ticket} {round(route.hold_timeout_s * 1000)} if {_IS_HELD} || {is_outdated}",
         "http-request deny deny_status 503 if { var(txn.is_refused) -m found }",
         ".else",
@@ -203,6 +203,6 @@ def write_hold_rules(target: RouteTarget, ticket: str, folder: Path) -> Iterator
     yield f"http-request set-timeout server {timeout_ms}ms if {_MUST_RESEND}"
 
 
-def write_reset(backend: str, folder: Path) -> str:
+def make_deadline_reset_command(backend: str, folder: Path) -> str:
     """Return the command that clears the deadline of the backend's previous hold."""
     return f"del map {folder}/{_DEADLINES} {backend}"

@@ -21,7 +21,7 @@ class User(Struct, frozen=True):
     hash: str
 
     @property
-    def by_lua(self) -> bool:
+    def is_verified_by_lua(self) -> bool:
         return self.hash.startswith(LUA_HASH_PREFIXES)
 
     def __repr__(self) -> str:

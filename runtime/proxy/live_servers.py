@@ -42,7 +42,7 @@ class LiveServers:
     def needs_reload(self, wanted: Servers) -> bool:
         """Return whether any server needs a change that no runtime command supports. Call before `changes`."""
         return any(
-            (now := known.get(replica)) is not None and not _can_change(now, server)
+            (now := known.get(replica)) is not None and not _can_change_without_reload(now, server)
             for target, servers in wanted.items()
             if servers != self.present.get(target)
             for known in (self.present.get(target, {}), self.left.get(target, {}))
@@ -57,7 +57,7 @@ class LiveServers:
         server = self.present.get(target, {}).get(holding.SERVER)
         return server is not None and server.weight > 0
 
-    def list_changed(self, wanted: Servers) -> list[str]:
+    def list_changed_targets(self, wanted: Servers) -> list[str]:
         """Return the known targets whose servers differ from those in `wanted`. Call before `changes`."""
         return [target for target, servers in wanted.items() if servers != self.present.get(target, servers)]
 
@@ -74,7 +74,7 @@ class LiveServers:
             # Set weights to 0 last, so that the backend can serve requests between any two commands.
             for replica, server in sorted(servers.items(), key=lambda item: item[1].weight == 0):
                 name, known = f"{target}/{replica}", present.get(replica) or left.get(replica)
-                if known is not None and not _can_change(known, server):
+                if known is not None and not _can_change_without_reload(known, server):
                     continue
                 if replica in present:
                     yield from _update_commands(name, present[replica], server)
@@ -103,7 +103,7 @@ def has_relays(servers: Mapping[str, Server]) -> bool:
     return any(server.address.startswith(_SOCKET) for name, server in servers.items() if name != holding.SERVER)
 
 
-def _can_change(now: Server, server: Server) -> bool:
+def _can_change_without_reload(now: Server, server: Server) -> bool:
     """Return whether runtime commands can turn `now` into `server`. Unix socket addresses cannot be changed."""
     same_address = now.address == server.address
     return now.options == server.options and (same_address or _SOCKET not in now.address + server.address)

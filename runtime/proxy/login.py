@@ -15,8 +15,14 @@ from msgspec import Struct
 from consensus.model.http_route import HttpRoute
 from consensus.queries.security.two_factor import must_enrol
 from consensus.store.state import State
-from runtime.proxy.encoding import bare_name, quote_format_literal, quote_word
-from runtime.proxy.login_tokens import CODE_LIFETIME_S, CODE_PARAMETER, TICKET_LIFETIME_S, identify_route, make_subject
+from runtime.proxy.encoding import quote_format_literal, quote_word, validate_unquoted_name
+from runtime.proxy.login_tokens import (
+    CODE_LIFETIME_S,
+    CODE_PARAMETER,
+    TICKET_LIFETIME_S,
+    compute_route_id,
+    make_session_subject,
+)
 
 SESSION_COOKIE, STATE_COOKIE = "__Host-hivemind_login", "__Host-hivemind_state"
 """The `__Host-` prefix makes browsers prevent sibling domains from setting these cookies."""
@@ -68,7 +74,7 @@ NO_LOGINS = Logins(problem="this node has no key for logins")
 
 def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, domain: str) -> Logins:
     """Collect the login data for `routes` from `state`. Users who lack a required second factor are excluded."""
-    subjects = {user.id: make_subject(user) for user in state.users.values() if not must_enrol(state, user)}
+    subjects = {user.id: make_session_subject(user) for user in state.users.values() if not must_enrol(state, user)}
     groups = {name for route in routes for name in route.login_groups if name in state.groups}
     return Logins(
         key=key,
@@ -81,17 +87,17 @@ def collect_logins(state: State, routes: Iterable[HttpRoute], *, key: bytes, dom
     )
 
 
-def make_lists(route: HttpRoute, logins: Logins) -> dict[str, frozenset[str]]:
+def make_access_lists(route: HttpRoute, logins: Logins) -> dict[str, frozenset[str]]:
     """Return the member and revocation lists that the rules of `route` read, by file name. Raises Unencodable."""
-    members = {_name_list(group): logins.members.get(group, frozenset()) for group in route.login_groups}
+    members = {_name_group_list_file(group): logins.members.get(group, frozenset()) for group in route.login_groups}
     return {**members, _REVOKED: logins.revoked} if members and not logins.problem else {}
 
 
-def _name_list(group: str) -> str:
-    return f"login-group-{bare_name(group)}.list"
+def _name_group_list_file(group: str) -> str:
+    return f"login-group-{validate_unquoted_name(group)}.list"
 
 
-def define_key(logins: Logins) -> str:
+def render_signing_key_line(logins: Logins) -> str:
     """Return the line for the `global` section that defines the signing key.
 
     Defining it there keeps the key out of HAProxy's error messages about a route's lines.
@@ -117,32 +123,34 @@ def write_login_rules(name: str, route: HttpRoute, logins: Logins, folder: Path,
         return
     yield "http-request set-var(txn.now) date"
     yield "http-request set-var(txn.login_host) var(txn.host)"
-    yield _set_format("dashboard", bare_name(logins.domain))
+    yield _set_var_fmt_rule("dashboard", validate_unquoted_name(logins.domain))
     if https_port != 443:
         # A client that sends no port came through port 443 of a load balancer. Never let the client choose the port.
         for variable in ("host", "dashboard"):
-            yield _set_format(variable, f"%[var(txn.login_{variable})]:{https_port}", "{ req.hdr(host) -m sub : }")
-    yield from _read_session()
-    yield from _check_groups(route, folder)
-    yield from _respond_to_code()
-    yield from _send_to_login(route)
-    yield from _deny_cross_origin()
+            yield _set_var_fmt_rule(
+                variable, f"%[var(txn.login_{variable})]:{https_port}", "{ req.hdr(host) -m sub : }"
+            )
+    yield from _render_session_rules()
+    yield from _render_group_check(route, folder)
+    yield from _render_login_code_rules()
+    yield from _render_login_redirect(route)
+    yield from _render_csrf_rules()
     yield "http-request set-header Remote-User %[var(txn.login_session),field(3,.),field(1,~),ub64dec]"
     yield "http-request set-header Remote-Groups %[var(txn.login_groups),bytes(1)]"
-    yield _set_format("stream", f"%[fc_src]:%[fc_src_port]|{name}|%[var(txn.login_session)]")
+    yield _set_var_fmt_rule("stream", f"%[fc_src]:%[fc_src_port]|{name}|%[var(txn.login_session)]")
     yield f"http-request track-sc2 var(txn.login_stream) table {STREAMS}"
 
 
-def _read_session() -> Iterator[str]:
+def _render_session_rules() -> Iterator[str]:
     """Yield the rules that set `login_session` from a valid login code, or else from the session cookie.
 
     A code is valid only on first use, and only in the browser that started the login.
     """
-    yield from _verify("session", "cookie")
+    yield from _render_signature_check("session", "cookie")
     yield f"acl has_code query -m sub {CODE_PARAMETER}="
     yield "http-request set-log-level silent if has_code"
     yield _set("given", f"query,regsub(^.*{CODE_PARAMETER}=,)", "has_code")
-    yield from _verify("code", "given")
+    yield from _render_signature_check("code", "given")
     yield "acl valid_code var(txn.login_code) -m found"
     yield f"http-request track-sc2 var(txn.login_code),field(3,.) table {CODES} if valid_code"
     yield _set("state", "var(txn.login_nonce),sha2(256),hex", "valid_code")
@@ -152,38 +160,38 @@ def _read_session() -> Iterator[str]:
     yield _set("session", "var(txn.login_new)", "new_session")
 
 
-def _verify(kind: str, source: str) -> Iterator[str]:
+def _render_signature_check(kind: str, source: str) -> Iterator[str]:
     """Yield the rules that copy the fields of variable `source` to variable `kind`, if signed and unexpired."""
     given = f"var(txn.login_{source})"
     found = f"{{ {given} -m reg '^[0-9]+[.][A-Za-z0-9._~-]+[.][0-9A-F]{{64}}$' }} {{ {given} -m len lt 2000 }}"
     yield f"acl has_{source} {given} -m found"
     yield _set(f"{source}_fields", f"{given},field(-2,.,0)", found)
-    yield _set_format("text", f"{kind}|%[var(txn.host)]|%[var(txn.login_{source}_fields)]", f"has_{source}")
+    yield _set_var_fmt_rule("text", f"{kind}|%[var(txn.host)]|%[var(txn.login_{source}_fields)]", f"has_{source}")
     yield _set("mac", f"var(txn.login_text),{_HMAC}", f"has_{source}")
     is_signed = f"{{ {given},field(-1,.),secure_memcmp(txn.login_mac) -m bool }}"
     yield _set(kind, f"var(txn.login_{source}_fields)", f"{is_signed} {{ {given},field(1,.),sub(txn.now) gt 0 }}")
 
 
-def _check_groups(route: HttpRoute, folder: Path) -> Iterator[str]:
+def _render_group_check(route: HttpRoute, folder: Path) -> Iterator[str]:
     """Yield the rules that define the ACL `admitted` and set `login_groups`.
 
     `login_groups` lists the route's groups that the user belongs to, each preceded by a comma.
     """
     yield f"acl logged_out var(txn.login_session),field(2,.) -m str -f {folder}/{_REVOKED}"
     for group in reversed(route.login_groups):
-        is_member = f"{{ var(txn.login_session),field(3,.) -m str -f {folder}/{_name_list(group)} }}"
+        is_member = f"{{ var(txn.login_session),field(3,.) -m str -f {folder}/{_name_group_list_file(group)} }}"
         yield _set("groups", f'str(",{group}"),concat(,txn.login_groups)', f"{is_member} !logged_out")
     yield "acl admitted var(txn.login_groups) -m found"
 
 
-def _respond_to_code() -> Iterator[str]:
+def _render_login_code_rules() -> Iterator[str]:
     """Yield the rules that respond to every request with a login code, so that no code reaches the app.
 
     None of the responses can start a redirect loop.
     """
     back = "https://%[var(txn.login_host)]%[var(txn.login_back)]"
     yield _set("back", f'pathq,regsub("[?&]?{CODE_PARAMETER}=.*",)', "has_code { path_beg / }")
-    yield _set_format("text", "session|%[var(txn.host)]|%[var(txn.login_new)]", "new_session")
+    yield _set_var_fmt_rule("text", "session|%[var(txn.host)]|%[var(txn.login_new)]", "new_session")
     session = f"{SESSION_COOKIE}=%[var(txn.login_new)].%[var(txn.login_text),{_HMAC}]; {_ATTRIBUTES}"
     yield _write_redirect_rule(back, "new_session admitted", session, f"{STATE_COOKIE}=; Max-Age=0; {_ATTRIBUTES}")
     yield _respond(403, "You are in no group that has access to this address.", "new_session")
@@ -193,7 +201,7 @@ def _respond_to_code() -> Iterator[str]:
     yield _respond(400, late, "has_code")
 
 
-def _send_to_login(route: HttpRoute) -> Iterator[str]:
+def _render_login_redirect(route: HttpRoute) -> Iterator[str]:
     """Yield the rules that redirect unauthenticated page loads to the login page.
 
     Other requests get 401: scripts could not follow the redirect, and other methods would lose their body.
@@ -206,18 +214,20 @@ def _send_to_login(route: HttpRoute) -> Iterator[str]:
     # HAProxy's random numbers could be predicted.
     yield _set("nonce", f"uuid,{_HMAC}", "!admitted !{ var(txn.login_nonce) -m reg '^[0-9A-F]{64}$' }")
     start = "https://%[var(txn.login_host)]"
-    yield _set_format("url", f"{start}%[pathq]", "!admitted")
+    yield _set_var_fmt_rule("url", f"{start}%[pathq]", "!admitted")
     too_long = f"!admitted {{ pathq -m len gt {_MAX_RETURN_PATH_BYTES} }}"
     yield f"http-request set-var-fmt(txn.login_url) {quote_word(start)}{quote_format_literal(route.path)} if {too_long}"
     state, url = "%[var(txn.login_nonce),sha2(256),hex]", "%[var(txn.login_url),ub64enc]"
-    yield _set_format("ticket", f"%[date({TICKET_LIFETIME_S})].{state}.{identify_route(route)}.{url}", "!admitted")
-    yield _set_format("text", "ticket||%[var(txn.login_ticket)]", "!admitted")
+    yield _set_var_fmt_rule(
+        "ticket", f"%[date({TICKET_LIFETIME_S})].{state}.{compute_route_id(route)}.{url}", "!admitted"
+    )
+    yield _set_var_fmt_rule("text", "ticket||%[var(txn.login_ticket)]", "!admitted")
     ticket = f"%[var(txn.login_ticket)].%[var(txn.login_text),{_HMAC}]"
     cookie = f"{STATE_COOKIE}=%[var(txn.login_nonce)]; Max-Age={TICKET_LIFETIME_S}; {_ATTRIBUTES}"
     yield _write_redirect_rule(f"https://%[var(txn.login_dashboard)]/enter?ticket={ticket}", "!admitted", cookie)
 
 
-def _deny_cross_origin() -> Iterator[str]:
+def _render_csrf_rules() -> Iterator[str]:
     """Yield CSRF rules that deny writes and WebSockets initiated by pages on other domains.
 
     Browsers also send the session cookie with requests from sibling domains.
@@ -232,7 +242,7 @@ def _set(variable: str, expression: str, condition: str) -> str:
     return f"http-request set-var(txn.login_{variable}) {quote_word(expression)} if {condition}"
 
 
-def _set_format(variable: str, text: str, condition: str = "") -> str:
+def _set_var_fmt_rule(variable: str, text: str, condition: str = "") -> str:
     return f"http-request set-var-fmt(txn.login_{variable}) {quote_word(text)}" + (
         f" if {condition}" if condition else ""
     )

@@ -14,7 +14,7 @@ import structlog
 import trio
 
 from consensus.model.http_route import HttpRoute
-from runtime.proxy.durable import name_target
+from runtime.proxy.durable import parse_target_name
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.login import NO_LOGINS, STREAMS, Logins
 
@@ -64,7 +64,7 @@ class LoginStreams:
         if not ended:
             return
         listed = _STREAM.findall(await self._haproxy.ask(f"@!{worker} show sess"))
-        streams = [stream for stream, client, backend in listed if (client, name_target(backend)) in ended]
+        streams = [stream for stream, client, backend in listed if (client, parse_target_name(backend)) in ended]
         for stream in streams:
             await self._haproxy.ask(f"@!{worker} shutdown session {stream}")
         if streams:

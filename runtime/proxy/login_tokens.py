@@ -32,7 +32,7 @@ _URL = re.compile(r"https://[a-z0-9_.-]+(:[0-9]+)?/[^?\\]*(\?.*)?")
 
 
 class Ticket(Struct, frozen=True, kw_only=True):
-    """A browser's request to open `url` after login. `route_id` is `identify_route` of the matching route."""
+    """A browser's request to open `url` after login. `route_id` is `compute_route_id` of the matching route."""
 
     state: str
     route_id: str
@@ -51,11 +51,11 @@ def derive_key(token_key: bytes) -> bytes:
     return hmac.digest(token_key, b"route logins", hashlib.sha256)
 
 
-def identify_route(route: HttpRoute) -> str:
+def compute_route_id(route: HttpRoute) -> str:
     return hashlib.blake2s(repr(route.key).encode(), digest_size=16).hexdigest()
 
 
-def make_subject(user: User) -> str:
+def make_session_subject(user: User) -> str:
     """Return the user's session identity, ``NAME~DIGEST``, with NAME in base64url.
 
     The result changes when the user's tokens are invalidated.
@@ -70,7 +70,7 @@ def sign(key: bytes, kind: str, host: str, fields: str) -> str:
     return f"{fields}.{hmac.digest(key, f'{kind}|{host}|{fields}'.encode(), hashlib.sha256).hex().upper()}"
 
 
-def read_ticket(text: str, *, key: bytes, now_s: float) -> Ticket:
+def verify_ticket(text: str, *, key: bytes, now_s: float) -> Ticket:
     """Verify and parse a ticket. Raises ValueError with the reason if it is invalid."""
     found = _TICKET.fullmatch(text)
     if found is None or not hmac.compare_digest(text, sign(key, "ticket", "", text.rpartition(".")[0])):
@@ -91,6 +91,6 @@ def make_return_url(
 
     The resulting session expires with the user's token. `random` must be hexadecimal.
     """
-    session = f"{int(expires_at_s)}.{token_id}.{make_subject(user)}"
+    session = f"{int(expires_at_s)}.{token_id}.{make_session_subject(user)}"
     code = sign(key, "code", ticket.host, f"{int(now_s) + CODE_LIFETIME_S}.{ticket.state}.{random}.{session}")
     return f"{ticket.url}{'&' if '?' in ticket.url else '?'}{CODE_PARAMETER}={code}"

@@ -20,23 +20,23 @@ from consensus.model.deployment import Deployment
 from consensus.model.domain_health import DomainHealth, DomainReport, Trouble
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.http_route import OFF, WILDCARD
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.queries.network.domain_health import (
     find_project,
     is_expected_to_respond,
     map_running_deployments,
-    may_be_blamed,
+    may_have_caused_errors,
 )
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.proxy.config import Config
 from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.holding import PROBE_AGENT
-from runtime.proxy.prober import Prober, Request
+from runtime.proxy.prober import Prober, ProbeRequest
 from runtime.proxy.request_metrics import RequestCounts
-from runtime.proxy.route_health import BUCKET_S, RECHECK_S, Probe, RouteWatch, Verdict
+from runtime.proxy.route_health import BUCKET_S, RECHECK_S, ProbeResult, RouteFailure, RouteHealthTracker
 from runtime.proxy.route_targets import API, RouteTarget
 from runtime.waiting import wait_first
 
@@ -60,7 +60,7 @@ def _find_bucket_end_s() -> float:
     return trio.current_time() + FAST_POLL_S + -(clock.now_s() + FAST_POLL_S) % BUCKET_S
 
 
-class _Route:
+class _MonitoredRoute:
     """The observer's state for one route target.
 
     Attributes:
@@ -73,9 +73,9 @@ class _Route:
         own = (each for each in (row.troubles if row else ()) if each.node_id == node_id and each.is_lasting)
         known = next((each for each in own if (each.app, each.path) == (target.app, target.route.path)), None)
         self.target = target
-        self.watch = RouteWatch(
+        self.watch = RouteHealthTracker(
             has_worked=row is not None and node_id in row.answering,
-            verdict=None if known is None else Verdict(known.reason, known.is_slow, is_lasting=True),
+            verdict=None if known is None else RouteFailure(known.reason, known.is_slow, is_lasting=True),
         )
         self.deployments = () if known is None else known.deployments
         self.is_judged = self.is_probing = False
@@ -84,7 +84,7 @@ class _Route:
         self.judged_s = self.probed_s = -math.inf
 
     @property
-    def is_suspect(self) -> bool:
+    def has_unconfirmed_failure(self) -> bool:
         return self.is_judged and self.watch.verdict is not None and not self.watch.verdict.is_lasting
 
     @property
@@ -115,7 +115,7 @@ class DomainObserver:
         self._proxy = proxy
         self._prober = prober
         self._caught_up = caught_up
-        self._routes: dict[str, _Route] = {}
+        self._routes: dict[str, _MonitoredRoute] = {}
         self._targets: Sequence[RouteTarget] = ()
         self._deployments: Mapping[str, Sequence[Deployment]] = {}
         self._news = trio.Event()
@@ -126,7 +126,7 @@ class DomainObserver:
         await self._fsm.watch.wait_until(lambda: self._fsm.state.feature_level >= OBSERVED_DOMAINS)
         self._routes, self._targets = {}, ()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._report)
+            nursery.start_soon(self._report_health_loop)
             bucket_ends_s = _find_bucket_end_s()
             while True:
                 began_s, news, changing = trio.current_time(), self._proxy.news, self._fsm.state.changing_apps
@@ -135,7 +135,7 @@ class DomainObserver:
                     bucket_ends_s = _find_bucket_end_s()
                 is_urgent = await self._poll(nursery, ends_bucket=ends_bucket)
                 await trio.sleep_until(min(began_s + FAST_POLL_S, bucket_ends_s))
-                if not is_urgent and not any(each.is_suspect for each in self._routes.values()):
+                if not is_urgent and not any(each.has_unconfirmed_failure for each in self._routes.values()):
                     await self._wait_for_change(news, changing, bucket_ends_s)
 
     async def _wait_for_change(self, news: int, changing_apps: object, until_s: float) -> None:
@@ -160,18 +160,18 @@ class DomainObserver:
             return False
         state, now_s = self._fsm.state, trio.current_time()
         self._deployments = map_running_deployments(state)
-        routes = [route for route in self._routes.values() if self._update_monitored(state, config, route)]
+        routes = [route for route in self._routes.values() if self._update_is_monitored(state, config, route)]
         deployed = [route for route in routes if self._list_deployments(state, route)] if self._deployments else []
         new = [route for route in routes if not route.answers and now_s < route.judged_s + _NEW_ROUTE_WINDOW_S]
         if ends_bucket or deployed:
             await self._count(ends_bucket=ends_bucket)
         due = [route for route in routes if route.probed_s == -math.inf]
         due += sorted((*deployed, *new), key=lambda route: route.probed_s)[:_MAX_FAST_PROBES]
-        due += [route for route in routes if route.is_suspect and now_s - route.probed_s >= RECHECK_S]
+        due += [route for route in routes if route.has_unconfirmed_failure and now_s - route.probed_s >= RECHECK_S]
         if ends_bucket:
             due += [route for route in routes if route.watch.verdict is not None or route.refusals]
             due += sorted(routes, key=lambda route: route.probed_s)[:PROBES_PER_BUCKET]
-        if requests := list(self._begin_probes(config, due)):
+        if requests := list(self._prepare_probe_requests(config, due)):
             nursery.start_soon(self._prober.probe, requests, self._on_probe_result)
         return bool(deployed or new)
 
@@ -181,7 +181,7 @@ class DomainObserver:
         before, rows, totals = self._routes, self._fsm.state.domain_health, self._proxy.figures.totals.routes
         self._routes, self._targets = {}, targets
         for target in targets:
-            route = before.get(target.name) or _Route(
+            route = before.get(target.name) or _MonitoredRoute(
                 target, rows.get(target.route.domain), self._node_id, totals.get(target.name, _NO_REQUESTS)
             )
             if not route.answers:
@@ -189,7 +189,7 @@ class DomainObserver:
                 route.probed_s = -math.inf
             route.target, self._routes[target.name] = target, route
 
-    def _update_monitored(self, state: State, config: Config, route: _Route) -> bool:
+    def _update_is_monitored(self, state: State, config: Config, route: _MonitoredRoute) -> bool:
         """Update and return whether the route's errors count against its health.
 
         Errors are ignored while the route is waiting for its first replica, or for a replacement during a rollout.
@@ -208,7 +208,7 @@ class DomainObserver:
             route.judged_s, route.probed_s = trio.current_time(), -math.inf
         return route.is_judged
 
-    def _list_deployments(self, state: State, route: _Route) -> Sequence[Deployment]:
+    def _list_deployments(self, state: State, route: _MonitoredRoute) -> Sequence[Deployment]:
         app = state.apps.get(route.target.app)
         return () if app is None or not self._deployments else self._deployments.get(find_project(app), ())
 
@@ -222,8 +222,8 @@ class DomainObserver:
                     route, partial(route.watch.record_responses, responses, errors, ends_bucket=ends_bucket)
                 )
 
-    def _begin_probes(self, config: Config, routes: Sequence[_Route]) -> Iterator[Request]:
-        settings = section_of(self._fsm.state.settings, DomainSettings)
+    def _prepare_probe_requests(self, config: Config, routes: Sequence[_MonitoredRoute]) -> Iterator[ProbeRequest]:
+        settings = read_settings_section(self._fsm.state.settings, DomainSettings)
         for route in routes:
             target, spec = route.target, route.target.route
             is_secure = target.name in config.certified and spec.tls != OFF
@@ -232,7 +232,7 @@ class DomainObserver:
             route.probed_s = trio.current_time()
             if spec.probe != OFF and (is_secure or spec.tls == OFF or spec.keep_http or spec.redirect is not None):
                 route.is_probing = True
-                yield Request(
+                yield ProbeRequest(
                     target=target.name,
                     host=spec.domain.replace(WILDCARD, f"{PROBE_AGENT}."),
                     path=spec.probe or spec.path,
@@ -241,7 +241,7 @@ class DomainObserver:
                     is_quiet=route.watch.verdict is None,
                 )
 
-    def _on_probe_result(self, request: Request, probe: Probe | None) -> None:
+    def _on_probe_result(self, request: ProbeRequest, probe: ProbeResult | None) -> None:
         if probe is not None:
             self._proxy.figures.record_probe(request.target, probe.status)
         if (route := self._routes.get(request.target)) is None:
@@ -251,11 +251,11 @@ class DomainObserver:
             return
         # A gRPC server may reset a request that is not gRPC.
         if route.target.route.scheme == "h2c" and not route.target.route.probe and probe.status == 502:
-            probe = Probe(200, probe.began_s, probe.ended_s)
+            probe = ProbeResult(200, probe.began_s, probe.ended_s)
         if route.is_judged:
             self._record_evidence(route, partial(route.watch.record_probe, probe))
 
-    def _record_evidence(self, route: _Route, add_evidence: Callable[[], None]) -> None:
+    def _record_evidence(self, route: _MonitoredRoute, add_evidence: Callable[[], None]) -> None:
         """Run `add_evidence` to update the route's health. If a failure begins, record the running deployments."""
         before = route.watch.verdict, route.answers
         has_worked = route.watch.has_worked
@@ -263,21 +263,21 @@ class DomainObserver:
         if before[0] is None and route.watch.verdict is not None:
             state, app = self._fsm.state, route.target.app
             running = self._list_deployments(state, route) if has_worked else ()
-            route.deployments = tuple(each.id for each in running if may_be_blamed(state, each, app))
+            route.deployments = tuple(each.id for each in running if may_have_caused_errors(state, each, app))
         if before != (route.watch.verdict, route.answers):
             self._news.set()
 
-    async def _report(self) -> None:
+    async def _report_health_loop(self) -> None:
         """Report health changes to the cluster, in a separate task so that polling continues without a leader."""
         while True:
             await self._news.wait()
             self._news = trio.Event()
-            while reports := tuple(islice(self._list_differences(), _MAX_REPORTS)):
-                if not (await try_command(self._proposer, ReportDomains(self._node_id, reports))).is_accepted:
+            while reports := tuple(islice(self._list_unreported_changes(), _MAX_REPORTS)):
+                if not (await try_propose(self._proposer, ReportDomains(self._node_id, reports))).is_accepted:
                     break
                 await trio.sleep(FAST_POLL_S / 4)
 
-    def _list_differences(self) -> Iterator[DomainReport]:
+    def _list_unreported_changes(self) -> Iterator[DomainReport]:
         if self._proxy.config is None and self._proxy.open_ports:
             return  # An earlier daemon's proxy is still running, so its reports remain valid.
         state = self._fsm.state

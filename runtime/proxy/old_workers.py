@@ -19,7 +19,7 @@ import trio
 
 from runtime.proxy.config import OLD_GUARDS_S
 from runtime.proxy.haproxy import Haproxy, ProxyError
-from runtime.proxy.workers import count_streams, list_streams, read_guards
+from runtime.proxy.workers import count_streams, list_streams, read_loaded_access_rules
 from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
@@ -53,7 +53,7 @@ class OldWorkers:
         self._outdated_at_s: dict[tuple[int, str], float] = {}
         """When each (worker, target) pair was first found to be outdated."""
 
-    def record_guards(self, guards: Set[str]) -> None:
+    def record_access_rules(self, guards: Set[str]) -> None:
         """Record `Config.guards` of the most recently loaded configuration; empty if HAProxy was told to stop."""
         self._guards = guards
 
@@ -78,20 +78,20 @@ class OldWorkers:
         while True:
             await trio.sleep(POLL_S)
             try:
-                await self._close_outdated()
+                await self._close_outdated_connections()
             except ProxyError as error:
                 log.warning("proxy_silent", reason=str(error))
                 record_problem("proxy_silent", str(error), again_s=POLL_S)
             else:
                 end_problem("proxy_silent")
 
-    async def _close_outdated(self) -> None:
+    async def _close_outdated_connections(self) -> None:
         if self._guards is None or (processes := await self._haproxy.processes()) is None:
             return
         now_s, found = trio.current_time(), dict[tuple[int, str], float]()
         # Once HAProxy was told to stop, its newest worker is an old one, too.
         for worker in processes.workers[bool(self._guards) :]:
-            outdated = find_outdated(await read_guards(self._haproxy, worker, self._folder), self._guards)
+            outdated = find_outdated(await read_loaded_access_rules(self._haproxy, worker, self._folder), self._guards)
             streams = await list_streams(self._haproxy, worker) if outdated else {}
             for target in outdated.intersection(streams.values()):
                 since_s = found[worker, target] = self._outdated_at_s.get((worker, target), now_s)

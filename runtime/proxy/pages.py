@@ -31,7 +31,7 @@ _UNAVAILABLE = _TEMPLATE.format(title="This site is unavailable", text="Its serv
 _MAINTENANCE = _TEMPLATE.format(title="This site is under maintenance", text="It will be back soon.")
 
 
-def make_files(pages: Iterable[DomainPage]) -> dict[str, str]:
+def make_page_files(pages: Iterable[DomainPage]) -> dict[str, str]:
     """Return the HTML files for `pages` and for the default pages, by file name."""
     return {_name_file(html): html for html in (_UNAVAILABLE, _MAINTENANCE, *(page.html for page in pages)) if html}
 
@@ -42,7 +42,7 @@ def write_error_rules(folder: Path, html: str = _UNAVAILABLE) -> Iterator[str]:
         yield f"http-error status {status} {_HEADERS} file {folder}/{_name_file(html)}"
 
 
-def write_rules(page: DomainPage, folder: Path) -> Iterator[str]:
+def render_page_rules(page: DomainPage, folder: Path) -> Iterator[str]:
     """Yield the backend lines that serve a domain's maintenance page or custom error page."""
     if page.maintenance:
         file = _name_file(page.html or _MAINTENANCE)

@@ -21,7 +21,7 @@ from pathlib import Path
 from urllib.parse import unquote_to_bytes
 
 from consensus.model.http_route import HttpRoute, wildcard_of
-from runtime.proxy.encoding import bare_name, path_key, quote_word
+from runtime.proxy.encoding import make_path_map_key, quote_word, validate_unquoted_name
 from runtime.proxy.route_targets import RouteTarget
 
 _OPEN = "open"
@@ -48,38 +48,38 @@ _LAST_FOLDS = ((r"[?#].*", ""), (r"(?<![. ])[. ]++(?=/|$)", ""), (r"/+", "/"), (
 
 def route_key(route: HttpRoute) -> str:
     """Return the route's map key, which is a prefix of the lookup keys of its requests."""
-    return path_key(route.domain, _normalize_path(route.path), exact=route.exact)
+    return make_path_map_key(route.domain, _normalize_path(route.path), exact=route.exact)
 
 
 def _normalize_path(path: str) -> bytes:
     return re.sub(b"/+", b"/", unquote_to_bytes(path))
 
 
-def _folded_key(domain: str, path: str, *, exact: bool) -> str:
+def _make_lenient_path_key(domain: str, path: str, *, exact: bool) -> str:
     folded = path.encode()
     for _ in range(_DECODINGS):
         folded = unquote_to_bytes(folded)
     for pattern, replacement in (*_FOLDS, *_LAST_FOLDS):
         folded = re.sub(pattern.encode(), replacement.encode(), folded)
-    return path_key(domain, folded.lower(), exact=exact)
+    return make_path_map_key(domain, folded.lower(), exact=exact)
 
 
-def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
-    """Return the map files that `path_rules` uses, by file name; empty if no path is guarded.
+def build_protected_path_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
+    """Return the map files that `render_path_routing_rules` uses, by file name; empty if no path is guarded.
 
     `targets` are the targets in the path map. Guarded routes are identified by their `route_key`.
     """
     guards: dict[str, dict[str, RouteTarget]] = {}
     for target in targets:
         if (route := target.route).is_guarded:
-            key = _folded_key(route.domain, route.path, exact=route.exact)
+            key = _make_lenient_path_key(route.domain, route.path, exact=route.exact)
             guards.setdefault(route.domain, {}).setdefault(key, target)
     if not guards:
         return {}
     folded, covers, strict = dict[str, str](), dict[str, str](), dict[str, str]()
     for target in targets:
         route, own = target.route, guards.get(target.route.domain, {})
-        key, folded_key = route_key(route), _folded_key(route.domain, route.path, exact=route.exact)
+        key, folded_key = route_key(route), _make_lenient_path_key(route.domain, route.path, exact=route.exact)
         around = [own[each] for each in _list_prefix_keys(folded_key) if each in own] if own else []
         values = [_REFUSE_PREFIX * (i > 0) + route_key(each.route) for i, each in enumerate(around)]
         covers[key] = values[-1] if values else _OPEN
@@ -87,14 +87,14 @@ def guard_maps(targets: Sequence[RouteTarget]) -> dict[str, str]:
             folded[folded_key] = values[-1]
         if own:
             kept = unquote_to_bytes(re.sub("(?i)%2f", "%252F", route.path))
-            strict[path_key(route.domain, kept, exact=route.exact)] = key if route.is_guarded else _OPEN
+            strict[make_path_map_key(route.domain, kept, exact=route.exact)] = key if route.is_guarded else _OPEN
     for target in targets:
-        for key in _stripped_keys(target, list(guards.get(target.route.domain, {}).values())):
+        for key in _list_strip_path_bypass_keys(target, list(guards.get(target.route.domain, {}).values())):
             folded.setdefault(key, _REFUSE_PREFIX)
     for key in wildcard_exclusion_keys(targets):
         covers.setdefault(key, _OPEN)
     maps = {
-        "guarded.hosts": {bare_name(domain).removeprefix("*"): "1" for domain in guards},
+        "guarded.hosts": {validate_unquoted_name(domain).removeprefix("*"): "1" for domain in guards},
         "folded.paths": folded,
         "covers.paths": covers,
         "routes.paths": {key: key for key in covers},
@@ -110,76 +110,80 @@ def _list_prefix_keys(key: str) -> list[str]:
     return [key[:end] for end in ends] + ([key] if key.endswith(".") else [])
 
 
-def _stripped_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterator[str]:
+def _list_strip_path_bypass_keys(target: RouteTarget, guards: Sequence[RouteTarget]) -> Iterator[str]:
     """Yield keys for paths that `strip_path` rewrites to a guarded path on the same replicas.
 
     For example, stripping ``/api`` turns ``/api/admin`` into the guarded path ``/admin``.
     """
     route = target.route
-    if not route.stripped or route.exact:
+    if not route.stripped_prefix or route.exact:
         return
     for guard in guards:
         other = guard.route
         ports = {replica.backend.container_port for replica in guard.replicas}
         same_port = other.port == route.port or any(each.backend.container_port in ports for each in target.replicas)
         same_guard = all(getattr(other, name) == getattr(route, name) for name in ("basic_auth", "allow_from", "login"))
-        if guard.app != target.app or not same_port or same_guard or other.stripped or other.path == "/":
+        if guard.app != target.app or not same_port or same_guard or other.stripped_prefix or other.path == "/":
             continue
-        if route.has(path := route.stripped + other.path):
-            yield _folded_key(route.domain, path, exact=other.exact)
+        if route.has(path := route.stripped_prefix + other.path):
+            yield _make_lenient_path_key(route.domain, path, exact=other.exact)
 
 
 def wildcard_exclusion_keys(targets: Sequence[RouteTarget]) -> list[str]:
     """Return the keys of domains whose unmatched paths must not fall through to another tenant's wildcard."""
     tenants = {target.route.domain: target.tenant for target in targets}
     names = (name for name, tenant in tenants.items() if tenants.get(wildcard_of(name), tenant) != tenant)
-    return [path_key(name, b"/", exact=False) for name in names]
+    return [make_path_map_key(name, b"/", exact=False) for name in names]
 
 
-def path_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: bool) -> Iterator[str]:
+def render_path_routing_rules(maps: Sequence[tuple[str, str]], folder: Path, *, has_guards: bool) -> Iterator[str]:
     """Yield the routing rules for wildcards and for domains with several paths.
 
     `maps` holds pairs of a map file and the condition under which it applies.
     """
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.host) -m sub / }}"
     yield f"http-request return status 414 if {_NOT_FOUND} {{ path -m len gt {_MAX_REQUEST_PATH_BYTES} }}"
-    yield _set("path", f"path,{_DECODE},regsub(/+,/,g)", _NOT_FOUND)
+    yield _set_var_rule("path", f"path,{_DECODE},regsub(/+,/,g)", _NOT_FOUND)
     yield f"{_REFUSAL} {_NOT_FOUND} {{ var(txn.path) -m reg '/[.][.]?(/|$)' }}"
-    yield from _set_keys("key", "var(txn.path)", _NOT_FOUND)
+    yield from _render_lookup_key_rules("key", "var(txn.path)", _NOT_FOUND)
     if has_guards:
-        yield from _guard_rules(folder)
+        yield from _render_protected_path_rules(folder)
     for variable in ("key", "key_any"):
         for file, condition in maps:
-            yield _set("target", f"var(txn.{variable}),map_beg({file})", condition, _NOT_FOUND)
+            yield _set_var_rule("target", f"var(txn.{variable}),map_beg({file})", condition, _NOT_FOUND)
 
 
-def _guard_rules(folder: Path) -> Iterator[str]:
+def _render_protected_path_rules(folder: Path) -> Iterator[str]:
     def look_up(variable: str, key: str, file: str, *conditions: str) -> Iterator[str]:
         """Look up `key` in a map, using the wildcard's entry only if no route of the exact domain matches."""
-        yield _set(variable, f"var(txn.{key}),map_beg({folder}/{file})", *conditions)
+        yield _set_var_rule(variable, f"var(txn.{key}),map_beg({folder}/{file})", *conditions)
         missing = f"!{{ var(txn.{variable}) -m found }}"
-        yield _set(variable, f"var(txn.{key}_any),map_beg({folder}/{file})", *conditions, missing, no_own_route)
+        yield _set_var_rule(
+            variable, f"var(txn.{key}_any),map_beg({folder}/{file})", *conditions, missing, no_own_route
+        )
 
     no_own_route, hosts = "!{ var(txn.own) -m found }", f"map_str({folder}/guarded.hosts)"
-    yield _set("own", f"var(txn.key),map_beg({folder}/routes.paths)", _NOT_FOUND)
-    yield _set("watched", f"var(txn.host),{hosts}", _NOT_FOUND)
-    yield _set("watched", f"var(txn.host),regsub(^[^.]*,),{hosts}", _NOT_FOUND, no_own_route)
+    yield _set_var_rule("own", f"var(txn.key),map_beg({folder}/routes.paths)", _NOT_FOUND)
+    yield _set_var_rule("watched", f"var(txn.host),{hosts}", _NOT_FOUND)
+    yield _set_var_rule("watched", f"var(txn.host),regsub(^[^.]*,),{hosts}", _NOT_FOUND, no_own_route)
     # Some servers read `admin/x` as `/admin/x`, and some read `//x/admin` as `/admin` on host `x`.
     usual = quote_word(r"(?i)^(/|[*]$|https?://[^/?#\\]+(/|$))")
     yield f"{_REFUSAL} {_WATCHED} !{{ url -m reg {usual} }}"
     yield f"{_REFUSAL} {_WATCHED} {{ path -m sub '\\' }}"
     yield f"http-request set-path /%[path,ltrim(/)] if {_WATCHED} {{ path -m beg // }}"
-    yield _set("folded", "path", _WATCHED)
+    yield _set_var_rule("folded", "path", _WATCHED)
     ambiguous = f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quote_word(_AMBIGUOUS)} }}"
     for _ in range(_DECODINGS):
         yield ambiguous
-        yield _set("folded", f"var(txn.folded),{_DECODE}", _WATCHED, "{ var(txn.folded) -m sub % }")
-    yield _set("folded", f"var(txn.folded),{_substitutions(_FOLDS[-1:])}", _WATCHED)
+        yield _set_var_rule("folded", f"var(txn.folded),{_DECODE}", _WATCHED, "{ var(txn.folded) -m sub % }")
+    yield _set_var_rule("folded", f"var(txn.folded),{_render_regsub_chain(_FOLDS[-1:])}", _WATCHED)
     yield ambiguous
-    yield _set("folded", f"var(txn.folded),{_substitutions(_FOLDS[:-1])}", _WATCHED)
+    yield _set_var_rule("folded", f"var(txn.folded),{_render_regsub_chain(_FOLDS[:-1])}", _WATCHED)
     yield f"{_REFUSAL} {_WATCHED} {{ var(txn.folded) -m reg {quote_word(f'(?i)%[0-9a-f]{{2}}|{_DOT_SEGMENTS}')} }}"
-    yield from _set_keys("folded", f"var(txn.folded),{_substitutions(_LAST_FOLDS)},lower", _WATCHED)
-    yield from _set_keys("strict", f"path,regsub(%2f,%252F,gi),{_DECODE}", _WATCHED)
+    yield from _render_lookup_key_rules(
+        "folded", f"var(txn.folded),{_render_regsub_chain(_LAST_FOLDS)},lower", _WATCHED
+    )
+    yield from _render_lookup_key_rules("strict", f"path,regsub(%2f,%252F,gi),{_DECODE}", _WATCHED)
     yield from look_up("guard", "folded", "folded.paths", _WATCHED)
     yield from look_up("cover", "key", "covers.paths", _WATCHED)
     yield from look_up("route", "key", "routes.paths", _WATCHED)
@@ -190,19 +194,21 @@ def _guard_rules(folder: Path) -> Iterator[str]:
     # If two guarded routes could match, passing only one of them is not enough.
     yield f"{_REFUSAL} {avoids} {{ var(txn.guard) -m beg {quote_word(_REFUSE_PREFIX)} }}"
     yield f"{_REFUSAL} {avoids} {{ var(txn.cover) -m sub / }}"
-    yield _set("key", "var(txn.guard)", avoids)
+    yield _set_var_rule("key", "var(txn.guard)", avoids)
 
 
-def _substitutions(folds: Sequence[tuple[str, str]]) -> str:
+def _render_regsub_chain(folds: Sequence[tuple[str, str]]) -> str:
     return ",".join(f'regsub("{pattern}","{replacement}",g)' for pattern, replacement in folds)
 
 
-def _set_keys(variable: str, path: str, condition: str) -> Iterator[str]:
-    """Yield rules that set `variable` to the request's `path_key`, and `variable`_any to its wildcard's key."""
-    yield _set("hex", f"{path},bytes(0,{_MAX_KEY_PATH_BYTES}),hex", condition)
-    yield _set(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)
-    yield _set(f"{variable}_any", f"var(txn.{variable}),regsub(^[^./]*,)", condition)
+def _render_lookup_key_rules(variable: str, path: str, condition: str) -> Iterator[str]:
+    """Yield rules that set `variable` to the request's `make_path_map_key`, and `variable`_accept_any_port to its
+    wildcard's key.
+    """
+    yield _set_var_rule("hex", f"{path},bytes(0,{_MAX_KEY_PATH_BYTES}),hex", condition)
+    yield _set_var_rule(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)
+    yield _set_var_rule(f"{variable}_any", f"var(txn.{variable}),regsub(^[^./]*,)", condition)
 
 
-def _set(variable: str, expression: str, *conditions: str) -> str:
+def _set_var_rule(variable: str, expression: str, *conditions: str) -> str:
     return f"http-request set-var(txn.{variable}) {quote_word(expression)} if {' '.join(filter(None, conditions))}"

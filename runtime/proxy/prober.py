@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from runtime.proxy.config import QUIET_HEADER
 from runtime.proxy.holding import PROBE_AGENT
-from runtime.proxy.route_health import Probe
+from runtime.proxy.route_health import ProbeResult
 
 TIMEOUT_S = 10.0
 """Probe timeout. It is shorter than a metrics bucket, so a hanging route is still probed at the end of each bucket."""
@@ -28,7 +28,7 @@ _MAX_BODY_BYTES = 256 << 10
 """Larger or slower bodies are abandoned, and the next probe opens a new connection."""
 
 
-class Request(Struct, frozen=True, kw_only=True):
+class ProbeRequest(Struct, frozen=True, kw_only=True):
     """A GET probe for the route target named `target`.
 
     If `is_quiet`, the probe is not written to the access log. If `is_secure`, `port` uses TLS.
@@ -42,7 +42,7 @@ class Request(Struct, frozen=True, kw_only=True):
     is_quiet: bool
 
 
-ProbeCallback = Callable[[Request, Probe | None], None]
+ProbeCallback = Callable[[ProbeRequest, ProbeResult | None], None]
 """Callback for a probe's result, which is None if the proxy itself did not accept the request."""
 
 
@@ -55,13 +55,13 @@ class Prober:
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
 
-    async def probe(self, requests: Sequence[Request], note: ProbeCallback) -> None:
+    async def probe(self, requests: Sequence[ProbeRequest], note: ProbeCallback) -> None:
         """Send all requests sequentially, opening additional connections if some are slow."""
         waiting = deque(requests)
         async with trio.open_nursery() as nursery:
             for _ in range(_MAX_CONNECTIONS):
                 left = len(waiting)
-                nursery.start_soon(self._drain, waiting, note)
+                nursery.start_soon(self._send_queued_probes, waiting, note)
                 while waiting:
                     await trio.sleep(_NEXT_CONNECTION_DELAY_S)
                     if len(waiting) == left:
@@ -70,7 +70,7 @@ class Prober:
                 if not waiting:
                     break
 
-    async def _drain(self, waiting: deque[Request], note: ProbeCallback) -> None:
+    async def _send_queued_probes(self, waiting: deque[ProbeRequest], note: ProbeCallback) -> None:
         streams: dict[int, trio.abc.Stream] = {}
         try:
             while waiting:
@@ -86,21 +86,21 @@ class Prober:
             for stream in streams.values():
                 await trio.aclose_forcefully(stream)
 
-    async def _send(self, request: Request, streams: dict[int, trio.abc.Stream]) -> Probe | None:
+    async def _send(self, request: ProbeRequest, streams: dict[int, trio.abc.Stream]) -> ProbeResult | None:
         """Send `request` on the stream for its port. The stream stays in `streams` if it can be reused."""
         began_s, stream, is_reusable = trio.current_time(), streams.pop(request.port, None), False
         parser, probe = h11.Connection(h11.CLIENT), None
         try:
             with trio.move_on_after(TIMEOUT_S), suppress(OSError, trio.BrokenResourceError, h11.ProtocolError):
                 stream = stream or await self._connect(request)
-                await stream.send_all(_encode(parser, request))
+                await stream.send_all(_encode_http_request(parser, request))
                 event = None
                 while not isinstance(event, h11.Response):
                     event = await _read_event(stream, parser)
-                probe = Probe(event.status_code, began_s, trio.current_time())
+                probe = ProbeResult(event.status_code, began_s, trio.current_time())
                 is_reusable = await _skip_body(stream, parser)
             if probe is None and stream is not None and trio.current_time() - began_s >= TIMEOUT_S:
-                probe = Probe(0, began_s, trio.current_time())
+                probe = ProbeResult(0, began_s, trio.current_time())
             return probe
         finally:
             if is_reusable and stream is not None:
@@ -108,7 +108,7 @@ class Prober:
             elif stream is not None:
                 await trio.aclose_forcefully(stream)
 
-    async def _connect(self, request: Request) -> trio.abc.Stream:
+    async def _connect(self, request: ProbeRequest) -> trio.abc.Stream:
         plain = trio.socket.socket(socket.AF_INET6 if ":" in self._address else socket.AF_INET)
         try:
             # The proxy recognizes the node's own requests by this source address.
@@ -123,7 +123,7 @@ class Prober:
         return trio.SSLStream(stream, self._tls, server_hostname=request.host, https_compatible=True)
 
 
-def _encode(parser: h11.Connection, request: Request) -> bytes:
+def _encode_http_request(parser: h11.Connection, request: ProbeRequest) -> bytes:
     headers = [("Host", request.host), ("User-Agent", PROBE_AGENT), ("Accept", "*/*")]
     if request.is_quiet:
         headers.append((QUIET_HEADER, "1"))

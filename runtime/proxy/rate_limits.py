@@ -18,7 +18,7 @@ _TICKS_PER_REQUEST = 100
 _MASK = 2**32 - 1
 
 
-def name_table(target: RouteTarget) -> str:
+def name_stick_table(target: RouteTarget) -> str:
     """Return the name of the backend that holds the target's stick table.
 
     The name has no colon, so request metrics do not attribute the backend to an app.
@@ -26,11 +26,11 @@ def name_table(target: RouteTarget) -> str:
     return f"rate-{hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()}"
 
 
-def write_table(limit: RateLimit) -> str:
+def render_stick_table(limit: RateLimit) -> str:
     return f"stick-table type ipv6 size 100k expire {math.ceil((limit.capacity + 1) * limit.interval_s)}s store gpt0"
 
 
-def write_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
+def render_rate_limit_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
     """Yield the rate limit rules for the target's backend."""
     # HAProxy 2.6 has three counters. Basic authentication uses 0, tunnels use 1, and the cluster's login uses 2.
     counter = 0 if target.route.login_groups else 2
@@ -40,7 +40,7 @@ def write_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
     most_debt = (limit.capacity - 1) * cost + cost // 2
     # Larger debts are wrapped-around times in the past. The extra second allows for clock skew between threads.
     horizon = most_debt + cost + 1_000_000 // tick_us
-    yield f"http-request track-sc{counter} src table {name_table(target)}"
+    yield f"http-request track-sc{counter} src table {name_stick_table(target)}"
     yield f"http-request set-var(txn.tick) date(0,us),div({tick_us})"
     yield f"http-request set-var(txn.debt) sc_get_gpt0({counter}),sub(txn.tick),and({_MASK})"
     is_full = f"{{ sc_get_gpt0({counter}) eq 0 }} || {{ var(txn.debt) -m int gt {horizon} }}"

@@ -12,7 +12,7 @@ _MAX_REPORT_CHARS = 16_000
 """Limits in characters. Once the report exceeds `_MAX_DETAILED_CHARS`, further domains get only a generic reason."""
 
 
-async def find_refused(
+async def bisect_rejected_targets(
     targets: Sequence[RouteTarget], check: Callable[[Sequence[RouteTarget]], Awaitable[str]]
 ) -> dict[str, str]:
     """Bisect `targets` to find those that HAProxy rejects, and return its errors by target name.
@@ -25,10 +25,10 @@ async def find_refused(
     if len(targets) == 1:
         return {targets[0].name: complaint}
     half = len(targets) // 2
-    return await find_refused(targets[:half], check) | await find_refused(targets[half:], check)
+    return await bisect_rejected_targets(targets[:half], check) | await bisect_rejected_targets(targets[half:], check)
 
 
-def choose_reasons(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
+def summarize_domain_problems(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the first problem of each domain, truncated to fit in a node condition.
 
     `problems` holds pairs of domain and reason.
@@ -47,6 +47,6 @@ def choose_reasons(problems: Iterable[tuple[str, str]]) -> dict[str, str]:
     return reasons
 
 
-def describe_reasons(reasons: Mapping[str, str]) -> str:
+def format_domain_problems(reasons: Mapping[str, str]) -> str:
     """Format `reasons` as the node condition's message. The reason with key "" applies to all domains."""
     return "; ".join(f"{domain}: {reason}" if domain else reason for domain, reason in reasons.items())

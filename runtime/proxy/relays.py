@@ -12,8 +12,8 @@ from pathlib import Path
 import structlog
 import trio
 
-from runtime.network.dial import BROKEN, Dialer, DialFailed
-from runtime.network.pump import SocketBytes, pump
+from runtime.network.dial import CONNECTION_ERRORS, Dialer, DialFailed
+from runtime.network.pump import SocketByteStream, pump
 from runtime.network.routes import Backend
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.supervision.problems import record_problem
@@ -59,7 +59,9 @@ class Relays:
 
         Established connections are not interrupted. Raises OSError.
         """
-        wanted: dict[Path, Handler] = {self.path(backend): partial(self._connect, backend) for backend in backends}
+        wanted: dict[Path, Handler] = {
+            self.path(backend): partial(self._handle_relay_connection, backend) for backend in backends
+        }
         if api is not None:
             wanted[self.api_path] = api
         if self._gate is not None:
@@ -118,7 +120,7 @@ class Relays:
                 continue
             nursery.start_soon(handler, stream)
 
-    async def _connect(self, backend: Backend, stream: trio.SocketStream) -> None:
+    async def _handle_relay_connection(self, backend: Backend, stream: trio.SocketStream) -> None:
         with catch_and_report(f"container {backend.task_id}"):
             async with stream:
                 await self._relay(stream, backend)
@@ -126,8 +128,8 @@ class Relays:
     async def _relay(self, stream: trio.SocketStream, backend: Backend) -> None:
         try:
             async with self._dialer.dial(backend) as remote:
-                await pump(SocketBytes(stream), remote, broken=BROKEN, idle_s=self._idle_s)
+                await pump(SocketByteStream(stream), remote, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
         except DialFailed as error:
             log.info("relay_failed", reason=str(error))
-        except BROKEN:
+        except CONNECTION_ERRORS:
             return

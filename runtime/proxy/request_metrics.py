@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from runtime.proxy import holding
-from runtime.proxy.durable import name_target
+from runtime.proxy.durable import parse_target_name
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.route_targets import parse_target_app
 
@@ -187,7 +187,7 @@ def _accumulate(
                 if new is not _NO_REQUESTS and target in probes:
                     new = _subtract_probes(new, probes[target])
                 _add(apps, totals.apps, app, new)
-                _add(routes, totals.routes, name_target(target), new)
+                _add(routes, totals.routes, parse_target_name(target), new)
     return Totals(apps, replicas, routes)
 
 

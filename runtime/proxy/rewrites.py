@@ -31,19 +31,19 @@ _DENY_TRAVERSAL = (
 )
 
 
-def write_normalisation(route_path: str) -> Iterator[str]:
+def render_normalisation_rules(route_path: str) -> Iterator[str]:
     """Yield the rules that decode unreserved characters and merge slashes. They must precede the other rules."""
     yield f"http-request return status 414 if {{ path -m len gt {_MAX_SUBJECT_BYTES} }}"
     yield _DENY_TRAVERSAL
-    yield _set("subject", f"path,{_DECODE_UNRESERVED},regsub(/+,/,g)")
+    yield _set_var_rule("subject", f"path,{_DECODE_UNRESERVED},regsub(/+,/,g)")
     yield "http-request set-path %[var(txn.subject)]"
     if prefix := route_path.rstrip("/"):
         # The route `/a` also gets `/a%2Fx`, which a pattern for `/a/` would miss, and a server may read as `/a/x`.
-        yield f"http-request deny deny_status 400 unless {{ path -m reg {quote_word(_match_prefix(prefix))} }}"
+        yield f"http-request deny deny_status 400 unless {{ path -m reg {quote_word(_make_prefix_pattern(prefix))} }}"
 
 
 def normalise(path: str) -> str:
-    """Return `path` normalised in the same way as by the rules of `write_normalisation`."""
+    """Return `path` normalised in the same way as by the rules of `render_normalisation_rules`."""
 
     def decode(escape: re.Match[str]) -> str:
         character = unquote(escape[0])
@@ -52,7 +52,7 @@ def normalise(path: str) -> str:
     return re.sub("/+", "/", _ESCAPE.sub(decode, path))
 
 
-def _match_prefix(prefix: str) -> str:
+def _make_prefix_pattern(prefix: str) -> str:
     """Return a pattern for the normalised paths that begin with the segments of `prefix`."""
     return "^" + _ESCAPE.sub(r"(?i:\g<0>)", re.escape(normalise(prefix))) + "(/|$)"
 
@@ -63,17 +63,17 @@ def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
     yield f"http-request set-var-fmt(txn.subject) http{url}"
     yield f"http-request set-var-fmt(txn.subject) https{url} if {{ ssl_fc }} || {{ var(txn.secure) -m bool }}"
     for redirect in redirects:
-        yield from _substitute(redirect.pattern, redirect.to)
+        yield from _render_replace_rules(redirect.pattern, redirect.to)
         is_same = "{ var(txn.replaced),strcmp(txn.subject) eq 0 }"
         yield f"http-request redirect code {redirect.status} location %[var(txn.replaced)] unless {is_same}"
 
 
 def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
     """Yield the rules that apply all `rewrites` in order."""
-    yield _set("original_path", "path")
+    yield _set_var_rule("original_path", "path")
     for rewrite in rewrites:
-        yield _set("subject", "path")
-        yield from _substitute(rewrite.pattern, rewrite.to)
+        yield _set_var_rule("subject", "path")
+        yield from _render_replace_rules(rewrite.pattern, rewrite.to)
         yield "http-request set-path /%[var(txn.replaced),ltrim(/)]"
     yield f"http-request return status 414 if {{ path -m len gt {2 * _MAX_SUBJECT_BYTES} }}"
     yield _DENY_TRAVERSAL
@@ -82,7 +82,7 @@ def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
     yield f"http-request set-header X-Replaced-Path %[var(txn.original_path)] unless {is_same}"
 
 
-def _substitute(pattern: str, to: str) -> Iterator[str]:
+def _render_replace_rules(pattern: str, to: str) -> Iterator[str]:
     """Yield the rules that set `txn.replaced` to `txn.subject` with all matches replaced."""
     is_bounded = (
         f"{{ var(txn.subject) -m len le {_MAX_SUBJECT_BYTES} }} {{ var(txn.subject) -m reg"
@@ -90,7 +90,7 @@ def _substitute(pattern: str, to: str) -> Iterator[str]:
     )
     yield f"http-request return status 414 unless {is_bounded}"
     replacement = GROUP_REFERENCE.sub(lambda group: f"\\{group[1] or group[2]}", to)
-    yield _set("replaced", f"var(txn.subject),regsub('(?:{pattern}){_NOT_AFTER_MATCH}','{replacement}',g)")
+    yield _set_var_rule("replaced", f"var(txn.subject),regsub('(?:{pattern}){_NOT_AFTER_MATCH}','{replacement}',g)")
 
 
 def _step_limit_pattern(pattern: str) -> str:
@@ -106,5 +106,5 @@ def _step_limit_pattern(pattern: str) -> str:
     return f"(*LIMIT_MATCH={_MAX_STEPS})(*NO_AUTO_POSSESS)^(?:.*?(?:{PATTERN_TOKEN.sub(enclose, pattern)})(?!)|)"
 
 
-def _set(variable: str, expression: str) -> str:
+def _set_var_rule(variable: str, expression: str) -> str:
     return f"http-request set-var(txn.{variable}) {quote_word(expression)}"

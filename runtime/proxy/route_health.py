@@ -27,7 +27,7 @@ _NOT_IMPLEMENTED = 501
 """This status means that the app is working but does not implement GET."""
 
 
-class Probe(Struct, frozen=True):
+class ProbeResult(Struct, frozen=True):
     """The result of one of the node's own health probes. `status` is 0 on timeout. Times use trio's clock."""
 
     status: int
@@ -43,7 +43,7 @@ class Probe(Struct, frozen=True):
         return not self.is_error and (not self.status or self.ended_s - self.began_s >= SLOW_S)
 
 
-class Verdict(Struct, frozen=True):
+class RouteFailure(Struct, frozen=True):
     """A diagnosed failure of a route: the reason, whether the route is merely slow, and whether the failure is
     persistent.
     """
@@ -53,7 +53,7 @@ class Verdict(Struct, frozen=True):
     is_lasting: bool = False
 
 
-class RouteWatch:
+class RouteHealthTracker:
     """Tracks the health of one route on one node from its recent responses.
 
     Attributes:
@@ -62,12 +62,12 @@ class RouteWatch:
             each change costs a Raft log entry.
     """
 
-    def __init__(self, *, has_worked: bool = False, verdict: Verdict | None = None) -> None:
+    def __init__(self, *, has_worked: bool = False, verdict: RouteFailure | None = None) -> None:
         """Start from the state that an earlier daemon reported. The next probe confirms or clears it."""
         self.has_worked = has_worked
         self.verdict = verdict
         self._of_probes = verdict
-        self._of_visitors: Verdict | None = None
+        self._of_visitors: RouteFailure | None = None
         self._failing_since_s: float | None = None
         self._buckets: deque[tuple[int, int]] = deque(maxlen=_BUCKETS)
         """The response count and error count of each recent bucket."""
@@ -79,14 +79,14 @@ class RouteWatch:
         self.verdict = self._of_probes = self._of_visitors = self._failing_since_s = None
         self._buckets.clear()
 
-    def record_probe(self, probe: Probe) -> None:
+    def record_probe(self, probe: ProbeResult) -> None:
         if not (probe.is_error or probe.is_slow):
             self.has_worked, self._failing_since_s, self._of_probes = True, None, None
         elif self._of_probes is None or not self._of_probes.is_lasting:
             if self._failing_since_s is None:
                 self._failing_since_s = probe.began_s
             is_lasting = probe.ended_s - self._failing_since_s >= PERSISTENT_AFTER_S
-            self._of_probes = Verdict(_describe_probe(probe), probe.is_slow, is_lasting)
+            self._of_probes = RouteFailure(_describe_probe(probe), probe.is_slow, is_lasting)
         self._update_verdict()
 
     def record_responses(self, responses: int, errors: int, *, ends_bucket: bool) -> None:
@@ -103,16 +103,20 @@ class RouteWatch:
             self._buckets.clear()
         self._update_verdict()
 
-    def _evaluate_responses(self) -> Verdict | None:
+    def _evaluate_responses(self) -> RouteFailure | None:
         buckets, known = list(self._buckets), self._of_visitors
         if known is not None and known.is_lasting:
-            responses, errors = _add_up(buckets[-1:])
+            responses, errors = _sum_buckets(buckets[-1:])
             return known if errors and errors >= _GOOD_SHARE * responses else None
-        responses, errors = _add_up(buckets)
-        if len(buckets) == _BUCKETS and errors >= _MIN_ERRORS and all(map(_is_bad, buckets)):
-            return Verdict(f"{errors} of {responses} requests got a status 5xx", is_lasting=True)
-        recent = _add_up([*buckets[-1:], self._open])
-        return Verdict("requests get a status 5xx") if recent[1] >= _MIN_SUSPECT_ERRORS and _is_bad(recent) else None
+        responses, errors = _sum_buckets(buckets)
+        if len(buckets) == _BUCKETS and errors >= _MIN_ERRORS and all(map(_has_high_error_rate, buckets)):
+            return RouteFailure(f"{errors} of {responses} requests got a status 5xx", is_lasting=True)
+        recent = _sum_buckets([*buckets[-1:], self._open])
+        return (
+            RouteFailure("requests get a status 5xx")
+            if recent[1] >= _MIN_SUSPECT_ERRORS and _has_high_error_rate(recent)
+            else None
+        )
 
     def _update_verdict(self) -> None:
         found = [each for each in (self._of_visitors, self._of_probes) if each is not None]
@@ -122,16 +126,16 @@ class RouteWatch:
             self.verdict = worst
 
 
-def _describe_probe(probe: Probe) -> str:
+def _describe_probe(probe: ProbeResult) -> str:
     if probe.is_error:
         return f"the node's own requests get the status {probe.status}"
     took_s = probe.ended_s - probe.began_s
     return f"the node's own requests {'take' if probe.status else 'get no response within'} {took_s:.0f} s"
 
 
-def _add_up(buckets: list[tuple[int, int]]) -> tuple[int, int]:
+def _sum_buckets(buckets: list[tuple[int, int]]) -> tuple[int, int]:
     return sum(count for count, _ in buckets), sum(errors for _, errors in buckets)
 
 
-def _is_bad(bucket: tuple[int, int]) -> bool:
+def _has_high_error_rate(bucket: tuple[int, int]) -> bool:
     return bucket[1] > 0 and bucket[1] >= _BAD_SHARE * bucket[0]

@@ -20,16 +20,16 @@ from consensus.queries.backups.restores import is_closed
 from consensus.queries.network.interruptions import (
     Availability,
     assess_availability,
-    is_switched_off,
+    is_stopped_or_suspended,
     list_dependencies,
     list_dependents,
 )
 from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store.state import State
-from runtime.network.route_table import have_serving_nodes_changed, list_deployed_apps
-from runtime.network.routes import Backend, backend_of
-from runtime.network.weights import weights_of
-from runtime.proxy.auth_servers import Verifier, find_verifier
+from runtime.network.route_table import have_serving_nodes_changed, list_apps_with_changed_deploys
+from runtime.network.routes import Backend, make_backend
+from runtime.network.weights import compute_weights
+from runtime.proxy.auth_servers import ResolvedAuthServer, resolve_auth_server
 from runtime.supervision.error_boundary import UnitErrorBoundary
 
 API = ""
@@ -40,7 +40,7 @@ PLAIN_HTTP_SUFFIX = "plain"
 _DEFAULT_PAGE = DomainPage()
 
 
-class Hold(enum.IntEnum):
+class HoldReason(enum.IntEnum):
     """The reason why the proxy is holding (queueing) a route's new requests."""
 
     NONE = 0
@@ -78,9 +78,9 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
     replicas: tuple[Replica, ...]
     tenant: str | None = None
     problem: str = ""
-    verifier: Verifier | None = None
+    verifier: ResolvedAuthServer | None = None
     page: DomainPage = _DEFAULT_PAGE
-    hold: Hold = Hold.NONE
+    hold: HoldReason = HoldReason.NONE
     is_single: bool = False
 
     @cached_property
@@ -89,7 +89,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
 
     def omit_servers(self) -> RouteTarget:
         """Return a copy without `replicas` and `hold`, the fields that change without a reload."""
-        return replace(self, replicas=(), hold=Hold.NONE) if self.replicas or self.hold else self
+        return replace(self, replicas=(), hold=HoldReason.NONE) if self.replicas or self.hold else self
 
     @cached_property
     def name(self) -> str:
@@ -104,7 +104,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
         return f"{name}:{PLAIN_HTTP_SUFFIX}" if self.route.tls == OFF else name
 
 
-def list_handed_over(before: Collection[str], after: Collection[str]) -> set[str]:
+def list_targets_changing_app(before: Collection[str], after: Collection[str]) -> set[str]:
     """Return the target names in `before` whose route belongs to another app of the same namespace in `after`."""
 
     def drop_app(name: str) -> tuple[str, ...]:
@@ -121,7 +121,7 @@ def parse_target_app(target: str) -> tuple[str, str] | None:
     return (parts[0], parts[1]) if len(parts) > 2 else None
 
 
-def api_target(domain: str, *, is_served: bool) -> RouteTarget:
+def build_api_target(domain: str, *, is_served: bool) -> RouteTarget:
     """Return the target for the dashboard and the API.
 
     It has the maximum timeout, because streams such as logs may be idle indefinitely.
@@ -136,19 +136,19 @@ def api_target(domain: str, *, is_served: bool) -> RouteTarget:
     )
 
 
-def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> tuple[RouteTarget, ...]:
+def build_app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> tuple[RouteTarget, ...]:
     """Return the targets for all routes of `app`. `before` is the previous result."""
     if not app.spec.routes:
         return ()
     service = state.services.get(app.service_name)
     tasks = [task for task in state.list_app_tasks(app.name) if state.takes_traffic(task)]
-    weights = (1,) * len(tasks) if service is None else weights_of(state, service, tasks, 0)
+    weights = (1,) * len(tasks) if service is None else compute_weights(state, service, tasks, 0)
     targets, hold = [], _choose_hold(state, app, before)
     for route in app.spec.routes:
         replicas = []
         for task, weight in zip(tasks, weights, strict=True):
             port = _find_container_port(state.resolve_spec(task), app.spec, route)
-            backend = None if port is None else backend_of(task, port)
+            backend = None if port is None else make_backend(task, port)
             if backend is not None:
                 replicas.append(Replica(backend, weight))
         auth, page = route.forward_auth, app.pages.get(route.domain, _DEFAULT_PAGE)
@@ -157,9 +157,9 @@ def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> t
                 app=app.name,
                 namespace=app.spec.namespace,
                 route=route,
-                strategy=_strategy(service),
+                strategy=_get_balancing_strategy(service),
                 replicas=tuple(replicas),
-                verifier=None if auth is None else find_verifier(state, route, auth.server, tasks),
+                verifier=None if auth is None else resolve_auth_server(state, route, auth.server, tasks),
                 page=DomainPage(html=page.html, maintenance=True) if is_closed(state, app.spec) else page,
                 hold=hold,
                 is_single=app.spec.max_replicas <= 1 and not app.spec.is_global,
@@ -168,24 +168,24 @@ def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> t
     return tuple(targets)
 
 
-def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> Hold:
+def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> HoldReason:
     own = assess_availability(state, app)
     needed = [assess_availability(state, each) for each in list_dependencies(state, app)]
     if own is Availability.SERVING:
-        return Hold.FOR_DEPENDENCY if Availability.INTERRUPTED in needed else Hold.NONE
+        return HoldReason.FOR_DEPENDENCY if Availability.INTERRUPTED in needed else HoldReason.NONE
     # A replica that is still starting may fail without its dependency, too, as when a drain moves both.
     is_recovering = any(
-        each.hold in (Hold.FOR_DEPENDENCY, Hold.FOR_RECOVERY)
+        each.hold in (HoldReason.FOR_DEPENDENCY, HoldReason.FOR_RECOVERY)
         or ((each.replicas or each.hold) and Availability.INTERRUPTED in needed)
         for each in before
     )
     # A new version that fails is assumed to be broken, regardless of its dependencies.
-    if is_recovering and not (app.rollout or Availability.DOWN in needed or is_switched_off(state, app)):
-        return Hold.FOR_RECOVERY
-    return Hold.FOR_REPLICA if own is Availability.INTERRUPTED else Hold.NONE
+    if is_recovering and not (app.rollout or Availability.DOWN in needed or is_stopped_or_suspended(state, app)):
+        return HoldReason.FOR_RECOVERY
+    return HoldReason.FOR_REPLICA if own is Availability.INTERRUPTED else HoldReason.NONE
 
 
-def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
+def _make_placeholder_targets(app: App) -> tuple[RouteTarget, ...]:
     """Return placeholder targets that serve no requests, so that other routes do not receive the requests of `app`."""
     return tuple(
         RouteTarget(
@@ -206,17 +206,17 @@ def _find_container_port(spec: AppSpec, newest: AppSpec, route: HttpRoute) -> in
         # Each version listens on the port from its own route, both before and after the deployment is promoted.
         own = next(each for each in spec.routes if each.key == route.key)
         if own.redirect is None:
-            return spec.port_of(own)
+            return spec.find_route_port(own)
     if isinstance(route.port, str) and route.port in spec.tcp_port_names:
         return spec.tcp_port_names[route.port]
     if route.port is None and (first := spec.first_tcp_port) is not None:
         others = (port for port in spec.ports if port.protocol == "tcp" and port.container_port != first)
         if spec.ports is newest.ports or next(others, None) is None:
             return first
-    return newest.port_of(route)
+    return newest.find_route_port(route)
 
 
-def _strategy(service: Service | None) -> str:
+def _get_balancing_strategy(service: Service | None) -> str:
     return Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
 
 
@@ -229,7 +229,7 @@ def _affects_verifiers(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
 def differ_in_servers_only(before: Sequence[RouteTarget], after: Sequence[RouteTarget]) -> bool:
     """Return whether two versions of an app's targets produce the same configuration, apart from servers."""
     # The access rules for stripped paths depend on the replicas' ports.
-    if any(each.route.stripped for each in after) and any(each.route.is_guarded for each in after):
+    if any(each.route.stripped_prefix for each in after) and any(each.route.is_guarded for each in after):
         return False
     return [each.omit_servers() for each in before] == [each.omit_servers() for each in after]
 
@@ -244,7 +244,7 @@ class TargetChanges(Struct, frozen=True):
     needs_full_update: bool
 
     @property
-    def is_empty(self) -> bool:
+    def is_database_empty(self) -> bool:
         return not (self.targets or self.needs_full_update)
 
 
@@ -263,7 +263,7 @@ class TargetTable:
     def targets(self) -> tuple[RouteTarget, ...]:
         return tuple(target for app in sorted(self._by_app) for target in self._by_app[app])
 
-    def affected(self, state: State, touched_apps: Iterable[str]) -> set[str]:
+    def find_affected_apps(self, state: State, touched_apps: Iterable[str]) -> set[str]:
         """Return the apps to pass to `update`: `touched_apps`, plus apps that are affected indirectly.
 
         `touched_apps` are the apps that were written to since the last call.
@@ -275,7 +275,7 @@ class TargetTable:
         # Strategy and weights follow from an app's service and deployment.
         services = state.services.diff(before.services)
         served = (name for service in services for name in state.apps_by_service.get(service, ()))
-        apps.update(filter(self._by_app.__contains__, (*served, *list_deployed_apps(before, state))))
+        apps.update(filter(self._by_app.__contains__, (*served, *list_apps_with_changed_deploys(before, state))))
         for group in filter(None, map(state.volume_groups.get, state.volume_groups.diff(before.volume_groups))):
             apps.update(task.app for task in list_group_tasks(state, group))
         for app in [app for name in apps if (app := state.apps.get(name) or before.apps.get(name))]:
@@ -296,8 +296,8 @@ class TargetTable:
             # If computing an app's targets fails, the app keeps the closed placeholders.
             with self._apps.guard(name):
                 if app is not None:
-                    targets = _closed_targets(app)
-                    targets = app_targets(state, app, self._by_app.get(name, ()))
+                    targets = _make_placeholder_targets(app)
+                    targets = build_app_targets(state, app, self._by_app.get(name, ()))
             if targets == self._by_app.get(name, ()):
                 continue
             if differ_in_servers_only(self._by_app.get(name, ()), targets):

@@ -28,5 +28,5 @@ async def sync_proxies(nodes: Nodes, state: State) -> None:
 
     async with trio.open_nursery() as nursery:
         for node in state.nodes.values():
-            if node.holds_tasks:
+            if node.has_live_tasks:
                 nursery.start_soon(sync, node.id)

@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from runtime.proxy.config import GUARDS, TUNNELS
-from runtime.proxy.durable import name_target
+from runtime.proxy.durable import parse_target_name
 from runtime.proxy.haproxy import Haproxy
 
 _SERVERS = 4
@@ -46,10 +46,12 @@ async def count_requests(haproxy: Haproxy, worker: int) -> Counter[str]:
 async def list_streams(haproxy: Haproxy, worker: int) -> dict[str, str]:
     """Return the route target of each open request and WebSocket, keyed by its ID for `shutdown session`."""
     answer = await haproxy.ask(f"@!{worker} show sess")
-    return await trio.to_thread.run_sync(lambda: {key: name_target(name) for key, name in _STREAM.findall(answer)})
+    return await trio.to_thread.run_sync(
+        lambda: {key: parse_target_name(name) for key, name in _STREAM.findall(answer)}
+    )
 
 
-async def read_guards(haproxy: Haproxy, worker: int, folder: Path) -> frozenset[str]:
+async def read_loaded_access_rules(haproxy: Haproxy, worker: int, folder: Path) -> frozenset[str]:
     """Return the access rules (`Config.guards`) of the configuration that the worker has loaded."""
     answer = await haproxy.ask(f"@!{worker} show acl {folder}/{GUARDS}")
     return frozenset(await trio.to_thread.run_sync(_PATTERN.findall, answer))

@@ -72,7 +72,7 @@ class LocalFile(AsyncIterator[bytes]):
         return piece
 
 
-class InMemory(AsyncIterator[bytes]):
+class SingleChunkIterator(AsyncIterator[bytes]):
     """An async iterator that yields `data` as a single chunk."""
 
     def __init__(self, data: bytes) -> None:

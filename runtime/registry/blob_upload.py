@@ -59,7 +59,7 @@ class IncomingBlob:
     async def write(self, pieces: AsyncIterator[Bytes]) -> None:
         """Append the chunks from `pieces`. Raises BlobError, OSError, or any error from the iterator."""
         if not isinstance(pieces, BulkChunks):
-            await write_each(self._append, pieces)
+            await write_in_blocks(self._append, pieces)
             return
         first = bytearray()
         while len(first) < CHUNK_BYTES and (piece := await anext(pieces, b"")):
@@ -70,7 +70,7 @@ class IncomingBlob:
 
     async def _append(self, data: Bytes) -> None:
         if self._upload.size == 0 and len(data) >= CHUNK_BYTES:
-            await self._connect()
+            await self._connect_to_second_node()
         await transfer(self._append_steps(data))
 
     def _append_steps(self, data: Bytes) -> Steps[None]:
@@ -93,7 +93,7 @@ class IncomingBlob:
         Waits up to PEER_IDLE_S longer for the second node. Raises BlobError or OSError.
         """
         waiting = trio.CancelScope()
-        async with _run_alongside(partial(self._commit_second, digest, waiting)):
+        async with _run_alongside(partial(self._commit_on_second_node, digest, waiting)):
             await trio.to_thread.run_sync(self._upload.commit, digest)
             waiting.deadline = trio.current_time() + PEER_IDLE_S
 
@@ -102,7 +102,7 @@ class IncomingBlob:
         await self._upload.discard()
         await self._disconnect()
 
-    async def _connect(self) -> None:
+    async def _connect_to_second_node(self) -> None:
         if self._second is None:
             return
         connection = self._second()
@@ -113,7 +113,7 @@ class IncomingBlob:
         else:
             self._connection = connection
 
-    async def _commit_second(self, digest: str, waiting: trio.CancelScope) -> None:
+    async def _commit_on_second_node(self, digest: str, waiting: trio.CancelScope) -> None:
         if self._stream is None:
             await self._disconnect()
             return
@@ -161,7 +161,7 @@ async def _run_alongside(task: Callable[[], Awaitable[None]]) -> AsyncIterator[N
         raise problem
 
 
-async def write_each(write: Callable[[Bytes], Awaitable[None]], pieces: AsyncIterator[Bytes]) -> None:
+async def write_in_blocks(write: Callable[[Bytes], Awaitable[None]], pieces: AsyncIterator[Bytes]) -> None:
     """Pass the data from `pieces` to `write` in blocks of about 1 MiB. Errors from either are propagated."""
     buffer = bytearray()
     async for piece in pieces:
@@ -176,7 +176,7 @@ async def write_each(write: Callable[[Bytes], Awaitable[None]], pieces: AsyncIte
         await write(buffer)
 
 
-async def write_all(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
+async def write_chunks_to_upload(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
     """Append the chunks from `pieces` to `upload`. Raises BlobError, OSError, or any error from the iterator."""
 
     def writing(data: Bytes) -> Steps[None]:
@@ -186,7 +186,7 @@ async def write_all(upload: Upload, pieces: AsyncIterator[Bytes]) -> None:
     if isinstance(pieces, BulkChunks):
         await pieces.pour(writing)
     else:
-        await write_each(lambda data: transfer(writing(data)), pieces)
+        await write_in_blocks(lambda data: transfer(writing(data)), pieces)
 
 
 async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
@@ -194,7 +194,7 @@ async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
     try:
         upload = await trio.to_thread.run_sync(blobs.begin)
         try:
-            digest = await transfer(_writing_all_but_digest(upload, stream))
+            digest = await transfer(_write_and_split_off_digest(upload, stream))
             await trio.to_thread.run_sync(upload.commit, digest)
         finally:
             await upload.discard()
@@ -208,7 +208,7 @@ async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
         await stream.send(msgspec.msgpack.encode(answer))
 
 
-def _writing_all_but_digest(upload: Upload, stream: PeerStream) -> Steps[str]:
+def _write_and_split_off_digest(upload: Upload, stream: PeerStream) -> Steps[str]:
     """Write the stream's data to `upload`, and return the trailing digest."""
     last = b""
     while piece := (yield from stream.receiving()):

@@ -74,7 +74,7 @@ class Blobs:
 
     def begin(self) -> Upload:
         """Start a blob upload. Raises DiskTooFull or OSError."""
-        self.require_room(0)
+        self.require_free_space(0)
         self._uploads.mkdir(mode=0o700, exist_ok=True)
         return Upload(self, self._uploads / secrets.token_hex(16))
 
@@ -86,7 +86,7 @@ class Blobs:
         upload.commit(digest)
         return digest
 
-    def require_room(self, size_bytes: int) -> None:
+    def require_free_space(self, size_bytes: int) -> None:
         """Raise DiskTooFull if storing `size_bytes` more would leave too little free disk space."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         disk, share = measure(self._folder), self._min_free()
@@ -138,7 +138,7 @@ class Upload:
     def _write(self, data: Bytes) -> None:
         if self.size - self._looked_at >= _DISK_CHECK_INTERVAL_BYTES:
             self._looked_at = self.size
-            self._blobs.require_room(len(data))
+            self._blobs.require_free_space(len(data))
         view = memoryview(data)
         while view:
             view = view[self._file.write(view) or 0 :]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import mmap
 
-from runtime.engine.docker_api.raw_body import SIZE_LINE_BYTES, ChunkError, chunk_size
+from runtime.engine.docker_api.raw_body import SIZE_LINE_BYTES, ChunkError, parse_chunk_size
 
 _LINE_END = 2
 
@@ -62,7 +62,7 @@ class ChunkedBuffer:
                 line_end = self._data.find(b"\r\n", start, end)
                 if line_end < 0:
                     break
-                size = chunk_size(self._data[start:line_end])
+                size = parse_chunk_size(self._data[start:line_end])
                 if size == 0:
                     self.ended = True
                     break

@@ -19,7 +19,7 @@ from consensus.model.cluster_image import CONTEXT_LABEL, ImageVersion, image_id
 from consensus.model.image import pinned
 from consensus.model.image_settings import ImageSettings
 from consensus.model.origin import Origin
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
@@ -29,12 +29,12 @@ from runtime.registry.blob_readers import (
     READ_SMALL,
     SMALL_BYTES,
     BlobUnavailable,
-    InMemory,
     LocalFile,
     OpenBlob,
     RemoteBlob,
+    SingleChunkIterator,
 )
-from runtime.registry.blob_upload import WRITE_SERVICE, IncomingBlob, write_all
+from runtime.registry.blob_upload import WRITE_SERVICE, IncomingBlob, write_chunks_to_upload
 from runtime.registry.blobs import Blobs
 from runtime.registry.digests import DIGEST, BlobError
 from runtime.registry.garbage_collection import COPIES, get_repository, is_ready, list_blob_sources, rendezvous_order
@@ -86,7 +86,7 @@ class _BlobGrant(Struct, frozen=True):
     holders: frozenset[str]
 
 
-class _Contents(Struct, frozen=True):
+class _ImageContents(Struct, frozen=True):
     """An image's blob sizes by digest, and the architectures and build fingerprint from its configurations."""
 
     blobs: dict[str, int]
@@ -112,7 +112,7 @@ class Content:
         nodes: Nodes,
         now_s: Callable[[], float] = clock.now_s,
     ) -> None:
-        self.blobs = Blobs(folder, lambda: section_of(fsm.state.settings, ImageSettings).min_free)
+        self.blobs = Blobs(folder, lambda: read_settings_section(fsm.state.settings, ImageSettings).min_free)
         self.backup_lock, self.restore_lock = trio.Lock(), trio.Lock()
         self._node_id = nodes.node_id
         self._fsm = fsm
@@ -126,7 +126,7 @@ class Content:
 
     # -- reading
 
-    def _held_by(self, namespace: str, digest: str) -> frozenset[str] | None:
+    def _find_holders_if_allowed(self, namespace: str, digest: str) -> frozenset[str] | None:
         """Return the nodes that have a blob, or None if the namespace may not read it."""
         holders = self._holders.of(digest, namespace)
         if holders is not None:
@@ -134,7 +134,7 @@ class Content:
         allowed = self._allowed.get((namespace, digest))
         return None if allowed is None or self._is_expired(allowed) else allowed.holders
 
-    def _allow(self, namespace: str, digest: str, holders: frozenset[str]) -> None:
+    def _grant_blob_access(self, namespace: str, digest: str, holders: frozenset[str]) -> None:
         """Allow the namespace to use the blob for the next `BLOB_GRANT_TTL_S` seconds."""
         self._allowed.pop((namespace, digest), None)
         self._allowed[namespace, digest] = _BlobGrant(self._now_s(), holders)
@@ -152,7 +152,7 @@ class Content:
         does not upload blobs that already exist. If `from_manifest` is true, a size from a manifest that this node has
         read is used instead of asking another node.
         """
-        holders = self._held_by(namespace, digest)
+        holders = self._find_holders_if_allowed(namespace, digest)
         if holders is None:
             return None
         size = await trio.to_thread.run_sync(self.blobs.keep, digest)
@@ -163,7 +163,7 @@ class Content:
                 async with self._open_remote(digest, 0, holders) as blob:
                     size = blob.size
         if size is not None:
-            self._allow(namespace, digest, holders)
+            self._grant_blob_access(namespace, digest, holders)
         return size
 
     @asynccontextmanager
@@ -172,15 +172,15 @@ class Content:
 
         Both entering the context and reading the data may raise BlobUnavailable.
         """
-        holders = self._held_by(namespace, digest)
+        holders = self._find_holders_if_allowed(namespace, digest)
         if holders is None:
             yield None
             return
-        async with self.open_from(digest, offset, holders) as blob:
+        async with self.open_blob_from_holders(digest, offset, holders) as blob:
             yield blob
 
     @asynccontextmanager
-    async def open_from(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
+    async def open_blob_from_holders(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
         """Open a blob from this node's disk, or else from one of `holders`. Raises BlobUnavailable."""
         try:
             file = await trio.to_thread.run_sync(self.blobs.path(digest).open, "rb")
@@ -195,7 +195,7 @@ class Content:
     async def _open_remote(self, digest: str, offset: int, holders: Iterable[str]) -> AsyncIterator[OpenBlob]:
         sources = list_blob_sources(self._fsm.state, self._node_id, digest, holders)
         if sources and (data := await self._read_small(sources[0], digest)) is not None:
-            yield OpenBlob(len(data), InMemory(data[offset:]))
+            yield OpenBlob(len(data), SingleChunkIterator(data[offset:]))
             return
         async with RemoteBlob(digest, sources, self._nodes) as remote:
             size = await remote.begin(offset)
@@ -227,7 +227,7 @@ class Content:
 
     async def manifest(self, namespace: str, digest: str) -> bytes | None:
         """Return the manifest with this digest, or None if there is none. Raises BlobUnavailable."""
-        data = await self._read_bounded(namespace, digest)
+        data = await self._read_size_limited_blob(namespace, digest)
         if data is None:
             return None
         try:
@@ -247,9 +247,9 @@ class Content:
         if data is not None and (inner := parse_manifest(data).inner):
             data = await self.manifest(namespace, inner[0].digest)
         config = None if data is None else parse_manifest(data).config
-        return None if config is None else await self._read_bounded(namespace, config.digest)
+        return None if config is None else await self._read_size_limited_blob(namespace, config.digest)
 
-    async def _read_bounded(self, namespace: str, digest: str) -> bytes | None:
+    async def _read_size_limited_blob(self, namespace: str, digest: str) -> bytes | None:
         """Read a blob, or return None if it is missing or exceeds the manifest size limit. Raises BlobUnavailable."""
         async with self.open(namespace, digest) as blob:
             return None if blob is None or blob.size > MAX_BYTES else await _read_all(blob)
@@ -259,7 +259,9 @@ class Content:
     async def begin(self, namespace: str, image: str) -> IncomingBlob:
         """Begin to receive a blob for an image of `namespace`. Raises DiskTooFull, OSError."""
         upload = await trio.to_thread.run_sync(self.blobs.begin)
-        others = (node_id for node_id in self._candidates(namespace, image)[:COPIES] if node_id != self._node_id)
+        others = (
+            node_id for node_id in self._rank_storage_nodes(namespace, image)[:COPIES] if node_id != self._node_id
+        )
         node_id = next(others, None)
         second = None if node_id is None else partial(self._nodes.open_stream, node_id, WRITE_SERVICE, None)
         return IncomingBlob(upload, second)
@@ -267,9 +269,9 @@ class Content:
     async def commit(self, namespace: str, blob: IncomingBlob, digest: str) -> None:
         """Store a received blob. Raises BlobError, OSError."""
         await blob.commit(digest)
-        self._allow(namespace, digest, frozenset({self._node_id}))
+        self._grant_blob_access(namespace, digest, frozenset({self._node_id}))
 
-    def _candidates(self, namespace: str, image: str) -> list[str]:
+    def _rank_storage_nodes(self, namespace: str, image: str) -> list[str]:
         """Return the ready nodes in order of preference for storing an image.
 
         Nodes that hold an older version come first, since they have most blobs already. This node comes next, since it
@@ -298,13 +300,13 @@ class Content:
             BlobError, OSError: this node cannot store it.
         """
         try:
-            contents = await self._contents(namespace, parse_manifest(data))
+            contents = await self._collect_image_contents(namespace, parse_manifest(data))
         except ManifestInvalid as error:
             raise ImageRefused(str(error)) from None
         digest = await trio.to_thread.run_sync(self.blobs.store, data)
-        self._allow(namespace, digest, frozenset({self._node_id}))
+        self._grant_blob_access(namespace, digest, frozenset({self._node_id}))
         blobs = {digest: len(data), **contents.blobs}
-        holders = await self._store_twice(namespace, image, list(blobs))
+        holders = await self._replicate_blobs(namespace, image, list(blobs))
         version = ImageVersion(
             digest=digest,
             size_bytes=sum(blobs.values()),
@@ -334,7 +336,7 @@ class Content:
         if isinstance(outcome, Refusal):
             raise ImageRefused(outcome.message)
 
-    async def _contents(self, namespace: str, manifest: Manifest) -> _Contents:
+    async def _collect_image_contents(self, namespace: str, manifest: Manifest) -> _ImageContents:
         """Collect an image's blobs recursively. Raises ImageRefused if the namespace lacks any of them."""
         blobs, architectures, made_from = dict[str, int](), set[str](), ""
         read, waiting = set[str](), [manifest]
@@ -342,19 +344,19 @@ class Content:
             manifest = waiting.pop(0)
             for part in (*manifest.blobs, *manifest.inner):
                 if part.digest not in blobs:
-                    await self._require(namespace, part)
+                    await self._require_blob(namespace, part)
                     blobs[part.digest] = part.size
             if manifest.config is not None:
-                found = parse_image_config(await self._read_bounded(namespace, manifest.config.digest) or b"")
+                found = parse_image_config(await self._read_size_limited_blob(namespace, manifest.config.digest) or b"")
                 architectures.add(found.architecture)
                 made_from = made_from or found.labels.get(CONTEXT_LABEL, "")
             for part in manifest.inner:
                 if part.digest not in read:
                     read.add(part.digest)
                     waiting.append(await self._inner(namespace, part.digest))
-        return _Contents(blobs, architectures - {"", "unknown"}, made_from)
+        return _ImageContents(blobs, architectures - {"", "unknown"}, made_from)
 
-    async def _require(self, namespace: str, part: Descriptor) -> None:
+    async def _require_blob(self, namespace: str, part: Descriptor) -> None:
         """Raise ImageRefused unless the namespace has the blob, with the declared size."""
         size = await self.size(namespace, part.digest)
         if size is None:
@@ -364,7 +366,7 @@ class Content:
 
     async def _inner(self, namespace: str, digest: str) -> Manifest:
         """Read and parse a manifest that an index refers to. Raises ImageRefused."""
-        data = await self._read_bounded(namespace, digest)
+        data = await self._read_size_limited_blob(namespace, digest)
         if data is None:
             raise ImageRefused(f"manifest {digest} has more than {MAX_BYTES} bytes")
         try:
@@ -372,13 +374,13 @@ class Content:
         except ManifestInvalid as error:
             raise ImageRefused(f"manifest {digest}: {error}") from None
 
-    async def _store_twice(self, namespace: str, image: str, digests: Sequence[str]) -> list[str]:
+    async def _replicate_blobs(self, namespace: str, image: str, digests: Sequence[str]) -> list[str]:
         """Replicate `digests`, and return the nodes that now store all of them. Raises NotStoredTwice."""
-        candidates = self._candidates(namespace, image)
+        candidates = self._rank_storage_nodes(namespace, image)
         holders, problems = [], []
         for node_id in candidates:
             try:
-                await self.hold_on(node_id, digests)
+                await self.store_blobs_on_node(node_id, digests)
             except GatewayError as error:
                 problems.append(f"node {node_id}: {error}")
                 continue
@@ -391,7 +393,7 @@ class Content:
             )
         return sorted(holders)
 
-    async def hold_on(self, node_id: str, digests: Sequence[str]) -> None:
+    async def store_blobs_on_node(self, node_id: str, digests: Sequence[str]) -> None:
         """Ask `node_id` to store blobs, fetching them from this node or an image's holders. Raises GatewayError."""
         await self._nodes.call(node_id, HOLD, HoldRequest(list(digests), self._node_id))
 
@@ -415,14 +417,14 @@ class Content:
 
     async def _fetch(self, digest: str, holders: Collection[str]) -> None:
         async with self._open_remote(digest, 0, holders) as blob:
-            await trio.to_thread.run_sync(self.blobs.require_room, blob.size)
+            await trio.to_thread.run_sync(self.blobs.require_free_space, blob.size)
             await self.receive(blob.pieces, digest)
 
     async def receive(self, pieces: AsyncIterator[bytes], digest: str) -> None:
         """Store the chunks from `pieces` as a blob. Raises BlobError, OSError, or any error from the iterator."""
         upload = await trio.to_thread.run_sync(self.blobs.begin)
         try:
-            await write_all(upload, pieces)
+            await write_chunks_to_upload(upload, pieces)
             await trio.to_thread.run_sync(upload.commit, digest)
         finally:
             await upload.discard()

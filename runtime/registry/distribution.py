@@ -129,20 +129,20 @@ class Distribution:
             raise RegistryError(403, "DENIED", f"you may not {action} namespace {namespace!r}")
         match match["kind"], request.method:
             case "manifests", "GET" | "HEAD":
-                return await self._manifest(namespace, image, match["rest"], request.method)
+                return await self._handle_get_manifest(namespace, image, match["rest"], request.method)
             case "manifests", "PUT":
                 return await self._publish(namespace, image, match, request, caller)
             case "blobs", "GET" | "HEAD":
-                return await self._blob(namespace, match["rest"], request)
+                return await self._handle_get_blob(namespace, match["rest"], request)
             case "blobs/uploads", "POST":
                 return await self._begin_upload(namespace, image, match["name"], request)
             case "blobs/uploads", "GET" | "PATCH" | "PUT" | "DELETE":
-                return await self._upload(namespace, image, match, request)
+                return await self._handle_upload_request(namespace, image, match, request)
             case "tags", "GET" if match["rest"] == "list":
                 return json_response(200, {"name": match["name"], "tags": self._content.tags(namespace, image)})
         raise RegistryError(405, "UNSUPPORTED", f"{request.method} is not supported here")
 
-    async def _manifest(self, namespace: str, image: str, reference: str, method: str) -> RegistryResponse:
+    async def _handle_get_manifest(self, namespace: str, image: str, reference: str, method: str) -> RegistryResponse:
         digest = self._content.digest(namespace, image, reference)
         data = None if digest is None else await self._content.manifest(namespace, digest)
         if digest is None or data is None:
@@ -173,7 +173,7 @@ class Distribution:
         location = f"/v2/{match['name']}/manifests/{digest}"
         return _empty_response(201, {"Location": location, "Docker-Content-Digest": digest})
 
-    async def _blob(self, namespace: str, digest: str, request: RegistryRequest) -> RegistryResponse:
+    async def _handle_get_blob(self, namespace: str, digest: str, request: RegistryRequest) -> RegistryResponse:
         is_head = request.method == "HEAD"
         size = await self._content.size(namespace, digest, from_manifest=not is_head)
         if size is None:
@@ -213,7 +213,7 @@ class Distribution:
         self._sessions[session_id] = _UploadSession(path, upload)
         return _in_progress_response(202, path, session_id, 0)
 
-    async def _upload(
+    async def _handle_upload_request(
         self, namespace: str, image: str, match: re.Match[str], request: RegistryRequest
     ) -> RegistryResponse:
         path, session_id = match["name"], match["rest"]

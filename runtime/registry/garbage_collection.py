@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
 
-from consensus.clock_steps import NO_STEPS, Steps
+from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.commands import Holders
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.node import NodeStatus
@@ -45,7 +45,7 @@ LOST_NODE_GRACE_S = 30.0
 """How long a lost node's copies still count. This is enough for a virtual machine to reboot."""
 
 
-def _nodes(state: State, *statuses: NodeStatus) -> list[str]:
+def _list_nodes_with_status(state: State, *statuses: NodeStatus) -> list[str]:
     return sorted(node.id for node in state.nodes.values() if node.status in statuses)
 
 
@@ -78,10 +78,10 @@ def plan_copies(state: State, node_id: str, now_s: float) -> Iterator[PendingCop
 
     Copies on restarting nodes still count. Copies on removed nodes are replaced immediately.
     """
-    ready = _nodes(state, NodeStatus.READY)
-    away = (state.nodes[each] for each in _nodes(state, NodeStatus.LOST))
+    ready = _list_nodes_with_status(state, NodeStatus.READY)
+    away = (state.nodes[each] for each in _list_nodes_with_status(state, NodeStatus.LOST))
     waited_for = [node.id for node in away if now_s - node.status_since_s < LOST_NODE_GRACE_S]
-    present = frozenset((*ready, *waited_for, *_nodes(state, NodeStatus.RESTARTING)))
+    present = frozenset((*ready, *waited_for, *_list_nodes_with_status(state, NodeStatus.RESTARTING)))
     for row in state.cluster_images.values():
         for version in row.versions:
             holders = [each for each in version.holders if each in present]
@@ -97,7 +97,11 @@ def plan_handover(state: State, node_id: str) -> Iterator[PendingCopy]:
 
     Other draining nodes do not count as holders or targets, since they may leave too.
     """
-    ready = [each for each in _nodes(state, NodeStatus.READY) if each != node_id and not state.nodes[each].draining]
+    ready = [
+        each
+        for each in _list_nodes_with_status(state, NodeStatus.READY)
+        if each != node_id and not state.nodes[each].draining
+    ]
     for row in state.cluster_images.values():
         for version in row.versions:
             holders = sorted(set(version.holders) & set(ready))
@@ -108,7 +112,7 @@ def plan_handover(state: State, node_id: str) -> Iterator[PendingCopy]:
                 )
 
 
-def sole_copies(
+def list_images_only_on_node(
     state: State, node_id: str, leaving: Collection[str] = ()
 ) -> Iterator[tuple[ClusterImage, ImageVersion]]:
     """Yield the images that would be lost with the disk of `node_id`, which may have left the cluster already.
@@ -127,31 +131,35 @@ def sole_copies(
                 yield row, version
 
 
-def has_unused(state: State, now_s: float, steps: Steps = NO_STEPS) -> bool:
-    """Return whether `find_unused` could find anything, as a cheap preliminary check."""
-    return any(_is_old(version, now_s, steps) for row in state.cluster_images.values() for version in row.versions)
+def may_have_unused_images(state: State, now_s: float, steps: ClockJumps = NO_STEPS) -> bool:
+    """Return whether `find_unused_images` could find anything, as a cheap preliminary check."""
+    return any(
+        _is_past_retention(version, now_s, steps) for row in state.cluster_images.values() for version in row.versions
+    )
 
 
-def find_unused(
-    images: Collection[ClusterImage], used: Collection[tuple[str, str]], now_s: float, steps: Steps = NO_STEPS
+def find_unused_images(
+    images: Collection[ClusterImage], used: Collection[tuple[str, str]], now_s: float, steps: ClockJumps = NO_STEPS
 ) -> dict[str, list[str]]:
     """Return the digests of the image versions to delete, by row ID.
 
     `used` holds the (namespace, digest) pairs that specs refer to.
     """
-    used = {*used, *_without_index(images, now_s, steps)}
+    used = {*used, *_find_images_awaiting_index(images, now_s, steps)}
     found = {
         row.id: [
             version.digest
             for version in row.versions
-            if _is_old(version, now_s, steps) and (row.namespace, version.digest) not in used
+            if _is_past_retention(version, now_s, steps) and (row.namespace, version.digest) not in used
         ]
         for row in images
     }
     return {key: digests for key, digests in found.items() if digests}
 
 
-def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps) -> set[tuple[str, str]]:
+def _find_images_awaiting_index(
+    images: Collection[ClusterImage], now_s: float, steps: ClockJumps
+) -> set[tuple[str, str]]:
     """Return the (namespace, digest) pairs of recent untagged images, which a later multi-architecture index may refer
     to.
     """
@@ -168,7 +176,7 @@ def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps)
     return waiting - {(row.namespace, digest) for row in tagged for version in row.versions for digest in version.blobs}
 
 
-def _is_old(version: ImageVersion, now_s: float, steps: Steps) -> bool:
+def _is_past_retention(version: ImageVersion, now_s: float, steps: ClockJumps) -> bool:
     return bool(version.replaced_at_s) and now_s - version.replaced_at_s >= REPLACED_RETENTION_S + steps.delay_s(
         version.replaced_at_s
     )
@@ -176,7 +184,7 @@ def _is_old(version: ImageVersion, now_s: float, steps: Steps) -> bool:
 
 def is_garbage_collector(state: State, node_id: str) -> bool:
     """Return whether `node_id` is the first ready node, which is responsible for deleting unused images."""
-    return _nodes(state, NodeStatus.READY)[:1] == [node_id]
+    return _list_nodes_with_status(state, NodeStatus.READY)[:1] == [node_id]
 
 
 def is_orphaned(state: State, version: ImageVersion) -> bool:
@@ -185,7 +193,7 @@ def is_orphaned(state: State, version: ImageVersion) -> bool:
     return all(node is None or node.status is NodeStatus.LEFT for node in holders)
 
 
-def reclaim_orphans(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
+def plan_orphan_adoption(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
     """Yield holder updates for orphaned images that `node_id` still stores completely.
 
     `stored` holds the digests of the node's blobs.
@@ -196,7 +204,7 @@ def reclaim_orphans(state: State, node_id: str, stored: Collection[str]) -> Iter
                 yield Holders(row.id, version.digest, [node_id])
 
 
-def drop_stale_holder(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
+def plan_stale_holder_removal(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
     """Yield holder updates that remove `node_id` from images whose manifest it does not store.
 
     This happens when a machine with an empty disk takes over a holder's name. `stored` holds the digests of the node's
@@ -208,20 +216,22 @@ def drop_stale_holder(state: State, node_id: str, stored: Collection[str]) -> It
                 yield Holders(row.id, version.digest, [each for each in version.holders if each != node_id])
 
 
-def held_blobs(state: State, node_id: str) -> frozenset[str]:
+def list_blobs_held_by_node(state: State, node_id: str) -> frozenset[str]:
     """Return the blob digests of all images that list `node_id` as a holder."""
-    return _blobs(version for version in _versions(state) if node_id in version.holders)
+    return _collect_blob_digests(version for version in _iter_image_versions(state) if node_id in version.holders)
 
 
 def blobs_to_keep(state: State, node_id: str) -> frozenset[str]:
     """Return the blob digests that `node_id` must not delete."""
-    return _blobs(version for version in _versions(state) if node_id in version.holders or is_orphaned(state, version))
+    return _collect_blob_digests(
+        version for version in _iter_image_versions(state) if node_id in version.holders or is_orphaned(state, version)
+    )
 
 
-def _versions(state: State) -> Iterator[ImageVersion]:
+def _iter_image_versions(state: State) -> Iterator[ImageVersion]:
     for row in state.cluster_images.values():
         yield from row.versions
 
 
-def _blobs(versions: Iterable[ImageVersion]) -> frozenset[str]:
+def _collect_blob_digests(versions: Iterable[ImageVersion]) -> frozenset[str]:
     return frozenset(digest for version in versions for digest in version.blobs)

@@ -39,13 +39,13 @@ class BlobHolders:
         found = [
             frozenset(version.holders)
             for key, row in images.items()
-            if (namespace is None or row.namespace == namespace) and digest in self._blobs(key, row)
+            if (namespace is None or row.namespace == namespace) and digest in self._get_cached_digests(key, row)
             for version in row.versions
             if digest in version.blobs
         ]
         return frozenset().union(*found) if found else None
 
-    def _blobs(self, key: str, row: ClusterImage) -> frozenset[str]:
+    def _get_cached_digests(self, key: str, row: ClusterImage) -> frozenset[str]:
         known = self._known.get(key)
         if known is None or known.row is not row:
             blobs = frozenset[str]().union(*(version.blobs for version in row.versions))

@@ -16,7 +16,7 @@ import structlog
 import trio
 
 from runtime.engine.docker_api.raw_body import ChunkError
-from runtime.network.bulk import BulkChunks, Steps, Wait, in_event_loop, transfer
+from runtime.network.bulk import BulkChunks, SocketWait, Steps, transfer, transfer_in_event_loop
 from runtime.registry.blob_readers import CHUNK_BYTES, LocalFile
 from runtime.registry.chunked_body import ChunkedBuffer
 from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response
@@ -52,7 +52,7 @@ class _Connection:
             event = self.http.next_event()
             if event is not h11.NEED_DATA:
                 return event  # type: ignore[return-value]
-            self._feed(await self.read())
+            self._feed_parser(await self.read())
 
     async def read(self) -> bytes:
         """Return the next data that has not been passed to h11, or b"" at EOF."""
@@ -66,7 +66,7 @@ class _Connection:
     def reading(self, room: memoryview, *, in_large_body: bool) -> Steps[int]:
         """Read data that has not been passed to h11 into `room`. Return its length, or 0 at EOF."""
         while not self._held:
-            yield Wait(
+            yield SocketWait(
                 self._stream.socket,
                 wanted_bytes=GATHER_BYTES if in_large_body else 1,
                 gather_s=GATHER_S,
@@ -87,7 +87,7 @@ class _Connection:
         if self.http.they_are_waiting_for_100_continue and not self._held:
             await self.send(h11.InformationalResponse(status_code=100, headers=[]))
 
-    def _feed(self, data: bytes) -> None:
+    def _feed_parser(self, data: bytes) -> None:
         """Pass `data` to h11, holding back anything that follows the headers or the end of a request."""
         if data and (self.http.their_state is h11.IDLE or self._in_end):
             seen = self._last + data
@@ -100,10 +100,10 @@ class _Connection:
                 self._last = seen[1 - len(_HEAD_END) :]
         self.http.receive_data(data)
 
-    def end_body(self, rest: bytes) -> None:
+    def resume_after_chunked_body(self, rest: bytes) -> None:
         """Resume h11 parsing after a chunked body that bypassed it. `rest` starts with the terminating chunk."""
         self._in_end = True
-        self._feed(rest)
+        self._feed_parser(rest)
 
     async def refuse(self) -> None:
         """Respond with status 400 to input that is not HTTP."""
@@ -123,7 +123,7 @@ class _Connection:
                 try:
                     rest = rest[os.write(self._stream.socket.fileno(), rest) :]
                 except BlockingIOError:
-                    yield Wait(self._stream.socket, writable=True, idle_s=IDLE_S)
+                    yield SocketWait(self._stream.socket, writable=True, idle_s=IDLE_S)
                 except OSError as error:
                     raise trio.BrokenResourceError(str(error)) from error
 
@@ -136,7 +136,7 @@ class _Connection:
     def _sending_file(self, file: BinaryIO, position: int, end: int) -> Steps[None]:
         connection = self._stream.socket
         while position < end:
-            yield Wait(connection, writable=True, idle_s=IDLE_S)
+            yield SocketWait(connection, writable=True, idle_s=IDLE_S)
             try:
                 sent = os.sendfile(connection.fileno(), file.fileno(), position, end - position)
             except BlockingIOError:
@@ -166,9 +166,9 @@ class _RequestBody(BulkChunks[Bytes]):
         try:
             if self._chunks is not None:
                 await self._connection.send_continue()
-                if piece := await in_event_loop(self._decode_steps(self._chunks)):
+                if piece := await transfer_in_event_loop(self._decode_steps(self._chunks)):
                     return piece
-                self._connection.end_body(self._chunks.rest)
+                self._connection.resume_after_chunked_body(self._chunks.rest)
                 self._chunks = None
             event = await self._connection.receive()
         except (*_BROKEN, ChunkError) as error:
@@ -229,7 +229,7 @@ async def _serve(connection: _Connection, handler: Handler) -> None:
         if not isinstance(request, h11.Request):
             return
         incoming = _RequestBody(connection, chunked=(b"transfer-encoding", b"chunked") in request.headers)
-        await _reply(
+        await _send_response(
             connection, await _call_handler(handler, _parse_request(request, incoming)), request.method == b"HEAD"
         )
         async for _ in incoming:
@@ -259,7 +259,7 @@ async def _call_handler(handler: Handler, request: RegistryRequest) -> RegistryR
         return error_response(500, "UNKNOWN", "the registry failed; the daemon's log has the reason")
 
 
-async def _reply(connection: _Connection, answer: RegistryResponse, is_head: bool) -> None:
+async def _send_response(connection: _Connection, answer: RegistryResponse, is_head: bool) -> None:
     if isinstance(answer.body, bytes):
         await connection.send(_build_response_head(answer))
         if answer.body and not is_head:
@@ -271,7 +271,7 @@ async def _reply(connection: _Connection, answer: RegistryResponse, is_head: boo
             except Exception as error:
                 # The body comes from a disk or another node, each with its own errors. No status has been sent yet.
                 log.warning("registry_body_unavailable", reason=str(error))
-                await _reply(connection, error_response(503, "UNAVAILABLE", str(error)), is_head)
+                await _send_response(connection, error_response(503, "UNAVAILABLE", str(error)), is_head)
                 return
             await connection.send(_build_response_head(answer))
             if isinstance(pieces, LocalFile):

@@ -9,7 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.apply.cluster_image import used_digests
+from consensus.apply.cluster_image import list_used_digests
 from consensus.commands import ForgetImages, Holders, ReportImageHolders
 from consensus.log.errors import ConsensusError
 from consensus.replica.proposer import Proposer
@@ -78,7 +78,7 @@ class RegistryMaintenance:
         while True:
             try:
                 await self._copy(garbage_collection.plan_handover(self._fsm.state, self._node_id))
-                if not await self._has_images_to_offer():
+                if not await self._has_images_to_hand_over():
                     return
             except (ConsensusError, OSError) as error:
                 log.warning("images_not_handed_over", reason=str(error))
@@ -86,13 +86,14 @@ class RegistryMaintenance:
                 return
             await trio.sleep(RETRY_S)
 
-    async def _has_images_to_offer(self) -> bool:
+    async def _has_images_to_hand_over(self) -> bool:
         """Return whether an image exists only on this node while another node could accept it. Raises OSError."""
-        stored, state = await self._stored(), self._fsm.state
+        stored, state = await self._list_stored_digests(), self._fsm.state
         if all(node.draining for node in state.nodes.values() if node.id != self._node_id):
             return False
         return any(
-            stored.issuperset(version.blobs) for _, version in garbage_collection.sole_copies(state, self._node_id)
+            stored.issuperset(version.blobs)
+            for _, version in garbage_collection.list_images_only_on_node(state, self._node_id)
         )
 
     async def _forget(self) -> None:
@@ -100,14 +101,14 @@ class RegistryMaintenance:
         state, now_s, steps = self._fsm.state, clock.expiry_s(self._now_s()), clock.get_steps()
         if not (
             garbage_collection.is_garbage_collector(state, self._node_id)
-            and garbage_collection.has_unused(state, now_s, steps)
+            and garbage_collection.may_have_unused_images(state, now_s, steps)
         ):
             return
         images = list(state.cluster_images.values())
 
         def find() -> dict[str, list[str]]:
-            return garbage_collection.find_unused(
-                images, used_digests(state, {row.namespace for row in images}), now_s, steps
+            return garbage_collection.find_unused_images(
+                images, list_used_digests(state, {row.namespace for row in images}), now_s, steps
             )
 
         unused = await trio.to_thread.run_sync(find)
@@ -135,13 +136,13 @@ class RegistryMaintenance:
             # Nodes that refused an image are probably full.
             for target in sorted(copy.targets, key=reasons.__contains__):
                 try:
-                    await self._content.hold_on(target, copy.blobs)
+                    await self._content.store_blobs_on_node(target, copy.blobs)
                 except GatewayError as error:
                     reasons[target] = str(error)
                     continue
                 log.info("image_copied", image=copy.image, digest=copy.digest, target=target)
                 holders = sorted((*holders, target))
-                await self._report([Holders(copy.image, copy.digest, holders)])
+                await self._report_holders([Holders(copy.image, copy.digest, holders)])
                 if len(holders) >= COPIES:
                     break
             if len(holders) < min(COPIES, len(copy.holders) + len(copy.targets)):
@@ -153,10 +154,10 @@ class RegistryMaintenance:
                 record_problem("images_not_copied", causes, again_s=RETRY_COPY_S)
         return refused
 
-    async def _report(self, holders: list[Holders]) -> None:
+    async def _report_holders(self, holders: list[Holders]) -> None:
         await self._proposer.propose(ReportImageHolders(holders=holders))
 
-    async def _stored(self) -> set[str]:
+    async def _list_stored_digests(self) -> set[str]:
         """Return the digests of the blobs on this node."""
         blobs = self._content.blobs
         return {digest for digest, _ in await trio.to_thread.run_sync(lambda: list(blobs.all()))}
@@ -165,24 +166,26 @@ class RegistryMaintenance:
         """Re-fetch blobs that this node has lost, and correct the cluster's record of which images it holds."""
         if not self._fsm.state.cluster_images:
             return
-        stored, state = await self._stored(), self._fsm.state
+        stored, state = await self._list_stored_digests(), self._fsm.state
         found = await trio.to_thread.run_sync(
-            lambda: list(garbage_collection.reclaim_orphans(state, self._node_id, stored))
+            lambda: list(garbage_collection.plan_orphan_adoption(state, self._node_id, stored))
         )
         if found:
             log.info("images_found_again", count=len(found))
-            await self._report(found)
-        missing = await trio.to_thread.run_sync(garbage_collection.held_blobs, state, self._node_id) - stored
+            await self._report_holders(found)
+        missing = (
+            await trio.to_thread.run_sync(garbage_collection.list_blobs_held_by_node, state, self._node_id) - stored
+        )
         if missing:
             log.warning("blobs_missing", count=len(missing))
             try:
                 await self._content.hold(sorted(missing), self._node_id)
             except GatewayError:
-                stored, state = await self._stored(), self._fsm.state
+                stored, state = await self._list_stored_digests(), self._fsm.state
                 # Images pushed since the first disk scan may have arrived after the second one.
-                gone = garbage_collection.drop_stale_holder(state, self._node_id, stored)
+                gone = garbage_collection.plan_stale_holder_removal(state, self._node_id, stored)
                 if corrected := [each for each in gone if each.digest in missing]:
-                    await self._report(corrected)
+                    await self._report_holders(corrected)
                 raise
 
     async def _collect_in_time(self) -> None:
@@ -195,7 +198,7 @@ class RegistryMaintenance:
         blobs, now_s = self._content.blobs, self._now_s()
         before_s = now_s - GRACE_PERIOD_S
         try:
-            await trio.to_thread.run_sync(blobs.require_room, 0)
+            await trio.to_thread.run_sync(blobs.require_free_space, 0)
         except DiskTooFull:
             # The disk is too full for new images, so shorten the grace period. Pushes rarely take longer than this.
             before_s = now_s - min(GRACE_PERIOD_S, REPLACED_RETENTION_S)

@@ -82,7 +82,7 @@ def parse_manifest(data: bytes) -> Manifest:
     return manifest
 
 
-class _Process(Struct, frozen=True):
+class _ContainerConfig(Struct, frozen=True):
     labels: dict[str, str] | None = field(name="Labels", default=None)
 
 
@@ -90,7 +90,7 @@ class ImageConfig(Struct, frozen=True):
     """An image's configuration. For an artifact that is not an image, all these fields may be absent."""
 
     architecture: str = ""
-    config: _Process | None = None
+    config: _ContainerConfig | None = None
 
     @property
     def labels(self) -> dict[str, str]:

@@ -30,7 +30,7 @@ def to_engine_name(address: str, namespace: str, image: str) -> str:
     return f"{address}/{to_repository_path(namespace, image)}:{tagged(image).rpartition(':')[2]}"
 
 
-def plain_name(address: str, name: str) -> str:
+def to_user_facing_name(address: str, name: str) -> str:
     """Convert an engine's image `name` to the name that users know, keeping its tag or digest."""
     if not name.startswith(f"{address}/"):
         return name

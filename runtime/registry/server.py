@@ -26,7 +26,7 @@ from runtime.registry.content import Content
 from runtime.registry.digests import BlobError
 
 
-class ContentServer:
+class PeerBlobServer:
     """Serves blob requests from other nodes. The requesting node's `Content` checks namespace permissions."""
 
     def __init__(self, content: Content) -> None:

@@ -12,7 +12,7 @@ from runtime.registry.paths import to_engine_name
 from runtime.tasks.image_pulls import PullSource
 
 
-class ClusterSource:
+class ClusterImageSource:
     """Resolves cluster images to this node's loopback registry.
 
     Implements `runtime.tasks.image_pulls.ImageSource`. `obstacle` is the reason why this node's engine cannot reach the

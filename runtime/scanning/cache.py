@@ -62,7 +62,7 @@ async def open_cache(folder: Path, *, with_java: bool) -> AsyncIterator[Path]:
         if with_java:
             _share_readable(folder / JAVA.name / JAVA.file, java / JAVA.file)
         else:
-            _write_empty_index(java / JAVA.file)
+            _write_empty_java_index(java / JAVA.file)
         for path, mode in ((java / METADATA, 0o644), (java, 0o755), (cache, 0o755)):
             path.chmod(mode)
 
@@ -104,7 +104,7 @@ def _share_readable(source: Path, target: Path) -> None:
     target.chmod(0o644)
 
 
-def _write_empty_index(path: Path) -> None:
+def _write_empty_java_index(path: Path) -> None:
     import sqlite3
 
     try:

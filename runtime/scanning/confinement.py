@@ -38,7 +38,7 @@ def get_nobody_ids() -> tuple[int, int]:
     return user.pw_uid, user.pw_gid
 
 
-def wrap_unprivileged() -> Confinement:
+def make_unprivileged_sandbox() -> Confinement:
     """Return a sandbox that drops root privileges but keeps network access."""
     if os.geteuid() != 0:
         return Confinement()
@@ -46,14 +46,14 @@ def wrap_unprivileged() -> Confinement:
     return Confinement(options={"user": user, "group": group, "extra_groups": []})
 
 
-async def wrap_offline() -> Confinement:
+async def make_offline_sandbox() -> Confinement:
     """Return a sandbox that drops root privileges and, if possible, network access.
 
     Network isolation is unavailable in some containers, where namespaces cannot be created.
     """
     program = shutil.which("unshare")
     if program is None:
-        return _with_network("the program unshare of util-linux is missing")
+        return _make_fallback_sandbox("the program unshare of util-linux is missing")
     if os.geteuid() == 0:
         user, group = map(str, get_nobody_ids())
         rights: tuple[str, ...] = ("--setgid", group, "--setuid", user)
@@ -66,10 +66,10 @@ async def wrap_offline() -> Confinement:
         )
         if probe.returncode == 0:
             return Confinement(prefix)
-        return _with_network(" ".join(probe.stderr.decode(errors="replace").split()) or "unshare failed")
-    return _with_network("unshare did not respond")
+        return _make_fallback_sandbox(" ".join(probe.stderr.decode(errors="replace").split()) or "unshare failed")
+    return _make_fallback_sandbox("unshare did not respond")
 
 
-def _with_network(problem: str) -> Confinement:
-    known = wrap_unprivileged()
+def _make_fallback_sandbox(problem: str) -> Confinement:
+    known = make_unprivileged_sandbox()
     return Confinement(known.prefix, known.options, problem)

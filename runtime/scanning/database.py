@@ -61,28 +61,28 @@ class _Database:
     @property
     def updated_at_s(self) -> float | None:
         """When the database was published, or None if it is missing."""
-        metadata = self._metadata()
+        metadata = self._read_metadata()
         return None if metadata is None else metadata.updated_at.timestamp()
 
     async def update(self) -> float | None:
         """Download the database if it is due, and return `updated_at_s`."""
         async with self._one_at_a_time:
-            if self._is_due():
+            if self._is_download_due():
                 await self._download()
         return self.updated_at_s
 
     @property
-    def _missing(self) -> str:
+    def _missing_message(self) -> str:
         reason = f": {self._problem}" if self._problem else ""
         return (
             f"there is no {self._title}{reason}; name a mirror with --trivy-{self._kind.name}-repository, or copy"
             f" {self._kind.file} and {METADATA} to {self.folder}"
         )
 
-    def _is_due(self) -> bool:
+    def _is_download_due(self) -> bool:
         if self._repository == OFF:
             return False
-        metadata = self._metadata()
+        metadata = self._read_metadata()
         if metadata is not None and self._now_s() < metadata.next_update.timestamp():
             return False
         return self._now_s() - self._tried_at_s >= (self._retry_without_s if metadata is None else self._retry_s)
@@ -112,7 +112,7 @@ class _Database:
             (source / name).chmod(0o644)
             (source / name).replace(self.folder / name)
 
-    def _metadata(self) -> _Metadata | None:
+    def _read_metadata(self) -> _Metadata | None:
         if not (self.folder / self._kind.file).exists():
             return None
         try:
@@ -149,13 +149,13 @@ class VulnerabilityDatabase(_Database):
         """
         updated_at_s = await self.update()
         if updated_at_s is None:
-            raise ScannerMissing(self._missing)
+            raise ScannerMissing(self._missing_message)
         return updated_at_s
 
     @property
     def obstacle(self) -> str:
         """Why the database is missing and cannot be downloaded; "" if it exists or downloads are enabled."""
-        return self._missing if self._repository == OFF and self.updated_at_s is None else ""
+        return self._missing_message if self._repository == OFF and self.updated_at_s is None else ""
 
 
 class JavaDatabase(_Database):
@@ -175,7 +175,7 @@ class JavaDatabase(_Database):
     def warning(self) -> str:
         """Why the database is missing or could not be updated; otherwise ""."""
         if self.updated_at_s is None:
-            return self._missing
+            return self._missing_message
         return f"the Java database was not updated: {self._problem}" if self._problem else ""
 
 

@@ -50,14 +50,14 @@ class ScanGateway:
         offers = {self._node_id: await self._local.offer(request)}
         if not (offers[self._node_id].able and offers[self._node_id].image_id):
             # A node that has the image need not pull it.
-            offers.update(await self._offers(request))
+            offers.update(await self._query_peer_capabilities(request))
         is_held = self._fsm.state.find_held_image(image, namespace) is not None
-        node_id, source = _choose_nodes(offers, in_registry=is_held or bool(digest_in(image)))
+        node_id, source = _choose_scanner_and_source(offers, in_registry=is_held or bool(digest_in(image)))
         if source:
             request = replace(request, source=source, image_id=offers[source].image_id)
         return await self._nodes.call(node_id, SCAN, request)
 
-    async def _offers(self, request: ScanRequest) -> dict[str, ScanCapability]:
+    async def _query_peer_capabilities(self, request: ScanRequest) -> dict[str, ScanCapability]:
         offers: dict[str, ScanCapability] = {}
 
         async def ask(node_id: str) -> None:
@@ -88,7 +88,7 @@ class ScanGateway:
                 await send_frame(stream, Chunk(problem=str(error)))
 
 
-def _choose_nodes(offers: dict[str, ScanCapability], *, in_registry: bool) -> tuple[str, str]:
+def _choose_scanner_and_source(offers: dict[str, ScanCapability], *, in_registry: bool) -> tuple[str, str]:
     """Return the node that should scan, and the node that supplies the image ("" if none is needed).
 
     The first entry of `offers` is this node. Raises ScannerMissing if no node can scan.

@@ -21,7 +21,7 @@ _NOISE = re.compile(r"^(\S+\t(DEBUG|INFO)\t.*| {4}.*|  - )", re.MULTILINE)
 _STEPS = re.compile(r"^([\w ]*(error|failed|analysis): )+")
 
 
-def find_unidentified(lines: Iterable[str]) -> list[str]:
+def find_unidentified_archives(lines: Iterable[str]) -> list[str]:
     """Return the file names of the Java archives that Trivy could not read or identify, sorted."""
     open_cases = Counter[str]()
     for line in lines:
@@ -31,6 +31,6 @@ def find_unidentified(lines: Iterable[str]) -> list[str]:
     return sorted(+open_cases)
 
 
-def find_reason(text: str) -> str:
+def extract_fatal_error(text: str) -> str:
     """Return the message of Trivy's fatal error, without the leading chain of wrapper errors."""
     return _STEPS.sub("", " ".join(_NOISE.sub("", text.rpartition(_FATAL)[2]).split()))[:500]

@@ -15,8 +15,15 @@ from msgspec.structs import replace
 from consensus.commands import RecordImageScan
 from consensus.log.features import UNIDENTIFIED_ARCHIVES
 from consensus.model.image import digest_in
-from consensus.model.image_scan import ImageScan, describe_gaps, findings_of, pack, scan_key, summarize_unidentified
-from consensus.replica.background_proposals import try_command
+from consensus.model.image_scan import (
+    ImageScan,
+    compress_findings,
+    describe_coverage_gaps,
+    merge_into_findings,
+    scan_key,
+    summarize_unidentified,
+)
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from runtime.container_access import EngineTrouble, GatewayError
 from runtime.engine.base import Engine
@@ -25,9 +32,9 @@ from runtime.scanning.cache import MIN_FREE_BYTES
 from runtime.scanning.database import JavaDatabase, VulnerabilityDatabase
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.packages import PackageList, PackageLists
-from runtime.scanning.report import read_report
+from runtime.scanning.report import parse_trivy_report
 from runtime.scanning.trivy import Trivy
-from runtime.supervision.error_boundary import explain, report_error
+from runtime.supervision.error_boundary import explain_unexpected_error, report_error
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 
 READ_TIMEOUT_S = 900.0
@@ -49,7 +56,7 @@ class ScanCapability(Struct, frozen=True):
     image_id: str
 
 
-class _Scan:
+class _PendingScan:
     def __init__(self) -> None:
         self.done = trio.Event()
         self.result: ScanReport | GatewayError | None = None
@@ -84,7 +91,7 @@ class NodeScans:
         self._feature_level = feature_level
         self._nursery: trio.Nursery | None = None
         self._started = trio.Event()
-        self._scans: dict[ScanRequest, _Scan] = {}
+        self._scans: dict[ScanRequest, _PendingScan] = {}
         self._one_at_a_time = trio.Lock()
         self.fetch: Fetch | None = None
 
@@ -127,7 +134,7 @@ class NodeScans:
         assert self._nursery is not None
         scan = self._scans.get(request)
         if scan is None:
-            scan = self._scans[request] = _Scan()
+            scan = self._scans[request] = _PendingScan()
             self._nursery.start_soon(self._run_scan, request, scan)
         await scan.done.wait()
         if isinstance(scan.result, ScanReport):
@@ -136,7 +143,7 @@ class NodeScans:
             raise ImageNotScanned(f"the scan of image {request.image} was interrupted")
         raise type(scan.result)(*scan.result.args) from scan.result
 
-    async def _run_scan(self, request: ScanRequest, scan: _Scan) -> None:
+    async def _run_scan(self, request: ScanRequest, scan: _PendingScan) -> None:
         try:
             scan.result = await self._scan(request)
         except GatewayError as error:
@@ -144,7 +151,7 @@ class NodeScans:
         except (OSError, msgspec.MsgspecError) as error:
             scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {error}")
         except Exception as error:
-            scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {explain(error)}")
+            scan.result = ImageNotScanned(f"image {request.image} cannot be scanned: {explain_unexpected_error(error)}")
             report_error(f"image {request.image}", error)
         finally:
             del self._scans[request]
@@ -155,7 +162,7 @@ class NodeScans:
         data_updated_at_s = await self._database.ensure()
         packages, java_problem = await self._list_packages(request)
         async with self._trivy.work_directory() as place:
-            report = read_report(await self._trivy.match(place, packages.document, timeout_s=MATCH_TIMEOUT_S))
+            report = parse_trivy_report(await self._trivy.match(place, packages.document, timeout_s=MATCH_TIMEOUT_S))
         result = ImageScan(
             key=scan_key(request.image),
             image=request.image.partition("@")[0],
@@ -164,11 +171,11 @@ class NodeScans:
             data_updated_at_s=data_updated_at_s,
             system=report.system,
             packages=report.packages,
-            packed=pack(findings_of(report.vulnerabilities)),
+            packed=compress_findings(merge_into_findings(report.vulnerabilities)),
             unidentified=summarize_unidentified(packages.unidentified, looked_up=packages.java_updated_at_s > 0),
         )
         warnings = list(
-            filter(None, (self._database.warning, self._trivy.warning, *describe_gaps(result), java_problem))
+            filter(None, (self._database.warning, self._trivy.warning, *describe_coverage_gaps(result), java_problem))
         )
         if problem := await self._record(result):
             warnings.append(f"the result is not stored: {problem}")
@@ -178,7 +185,7 @@ class NodeScans:
         """Store the result in the cluster state. Return the reason for a failure, or "" on success."""
         if self._feature_level() < UNIDENTIFIED_ARCHIVES:
             scan = replace(scan, unidentified=None)
-        return (await try_command(self._proposer, RecordImageScan(scan))).problem
+        return (await try_propose(self._proposer, RecordImageScan(scan))).problem
 
     def _name(self, request: ScanRequest) -> str:
         """Return the name that this node's engine uses for the image."""
@@ -186,18 +193,18 @@ class NodeScans:
 
     async def _list_packages(self, request: ScanRequest) -> tuple[PackageList, str]:
         """Return the image's packages, and the reason why Java archives may be missing from them (or "")."""
-        packages = await self._find_packages(request, None)
-        if not packages.may_grow:
+        packages = await self._get_or_extract_packages(request, None)
+        if not packages.may_need_newer_java_db:
             return packages, ""
         # Other images can be read during this download.
         if (await self._java.update() or 0.0) > packages.java_updated_at_s:
             try:
-                packages = await self._find_packages(request, packages)
+                packages = await self._get_or_extract_packages(request, packages)
             except (GatewayError, OSError) as error:
                 return packages, f"the image could not be read again with the Java database: {error}"
         return packages, self._java.warning
 
-    async def _find_packages(self, request: ScanRequest, outdated: PackageList | None) -> PackageList:
+    async def _get_or_extract_packages(self, request: ScanRequest, outdated: PackageList | None) -> PackageList:
         """Return the image's packages, using the list cached on disk unless it equals `outdated`."""
 
         async def recall(key: str) -> PackageList | None:

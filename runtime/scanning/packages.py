@@ -36,7 +36,7 @@ class PackageList(Struct, frozen=True, kw_only=True):
     first_read_at_s: float
 
     @property
-    def may_grow(self) -> bool:
+    def may_need_newer_java_db(self) -> bool:
         """Whether a newer Java database might identify more archives.
 
         A database that was published after the image was first read already knows the image's libraries.

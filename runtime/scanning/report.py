@@ -38,13 +38,13 @@ class _Result(Struct, frozen=True, rename="pascal"):
     vulnerabilities: list[_Vulnerability] = []
 
 
-class _System(Struct, frozen=True, rename="pascal"):
+class _OperatingSystem(Struct, frozen=True, rename="pascal"):
     family: str = ""
     name: str = ""
 
 
 class _Metadata(Struct, frozen=True):
-    system: _System = field(name="OS", default=_System())
+    system: _OperatingSystem = field(name="OS", default=_OperatingSystem())
 
 
 class _Report(Struct, frozen=True, rename="pascal"):
@@ -52,16 +52,16 @@ class _Report(Struct, frozen=True, rename="pascal"):
     results: list[_Result] = []
 
 
-def read_report(text: bytes) -> Report:
+def parse_trivy_report(text: bytes) -> Report:
     """Parse a report, sorting the most severe vulnerabilities first. Raises msgspec.MsgspecError."""
     report = msgspec.json.decode(text, type=_Report)
-    found = [_vulnerability(one) for result in report.results for one in result.vulnerabilities]
+    found = [_convert_vulnerability(one) for result in report.results for one in result.vulnerabilities]
     found.sort(key=lambda one: (-one.severity, one.id, one.package))
     system = report.metadata.system
     return Report(found, f"{system.family} {system.name}".strip(), sum(len(one.packages) for one in report.results))
 
 
-def _vulnerability(one: _Vulnerability) -> Vulnerability:
+def _convert_vulnerability(one: _Vulnerability) -> Vulnerability:
     return Vulnerability(
         id=one.id,
         title=one.title or one.id,

@@ -11,7 +11,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.log.features import get_first_level
+from consensus.log.features import get_introducing_level
 from consensus.model.app import App
 from consensus.model.image import digest_in
 from consensus.model.image_scan import ImageScan, scan_key
@@ -59,7 +59,7 @@ def running_images(state: State, node_id: str) -> dict[str, RunningImage]:
     return found
 
 
-def find_due_images(
+def find_images_due_for_scan(
     state: State,
     images: Mapping[str, RunningImage],
     node_id: str,
@@ -84,7 +84,7 @@ def _is_scanner_unreachable(state: State, scan: ImageScan) -> bool:
     return node is None or node.status is not NodeStatus.READY
 
 
-class RunningScans:
+class RunningImageScanner:
     def __init__(
         self,
         scans: NodeScans,
@@ -113,7 +113,7 @@ class RunningScans:
 
     async def check_once(self) -> None:
         """Scan the images that are due, one at a time. Raises ScannerMissing."""
-        if self._fsm.state.feature_level < get_first_level(ImageScan) or self._scans.obstacle:
+        if self._fsm.state.feature_level < get_introducing_level(ImageScan) or self._scans.obstacle:
             return
         state, now_s = self._fsm.state, trio.current_time()
         images = await trio.to_thread.run_sync(running_images, state, self._node_id)
@@ -123,7 +123,7 @@ class RunningScans:
             key: self._unscanned_since_s.get(key, now_s) for key in images if key not in state.image_scans
         }
         data_updated_at_s = await self._database.ensure()
-        for running in find_due_images(
+        for running in find_images_due_for_scan(
             state,
             images,
             self._node_id,

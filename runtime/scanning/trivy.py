@@ -18,8 +18,8 @@ import trio
 
 from runtime import oom_scores
 from runtime.scanning.cache import TRIVY_CWD, DatabaseKind, open_cache, remove_caches
-from runtime.scanning.confinement import Confinement, get_nobody_ids, wrap_offline, wrap_unprivileged
-from runtime.scanning.log import find_reason, find_unidentified
+from runtime.scanning.confinement import Confinement, get_nobody_ids, make_offline_sandbox, make_unprivileged_sandbox
+from runtime.scanning.log import extract_fatal_error, find_unidentified_archives
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 MEMORY_LIMIT_KB = 8 * 1024 * 1024
@@ -105,8 +105,8 @@ class Trivy:
 
         async def read(*, java: bool) -> tuple[bytes, list[str]]:
             with tempfile.TemporaryFile(dir=place) as log:
-                packages = await self._report(place, arguments, log, java=java, timeout_s=timeout_s)
-                return packages, await trio.to_thread.run_sync(_read_unidentified, log)
+                packages = await self._run_offline_report(place, arguments, log, java=java, timeout_s=timeout_s)
+                return packages, await trio.to_thread.run_sync(_read_unidentified_archives, log)
 
         # Try without the Java database first: most images do not need it, and it may have to be copied for Trivy.
         packages, unidentified = await read(java=False)
@@ -116,16 +116,16 @@ class Trivy:
         """Return Trivy's JSON vulnerability report for `packages`. Raises ScannerMissing or ImageNotScanned."""
         await trio.Path(place / "packages.json").write_bytes(packages)
         arguments = ("sbom", "packages.json", "--scanners", "vuln", "--format", "json", "--list-all-pkgs")
-        return await self._report(place, (*arguments, "--quiet", "--offline-scan"), timeout_s=timeout_s)
+        return await self._run_offline_report(place, (*arguments, "--quiet", "--offline-scan"), timeout_s=timeout_s)
 
     async def download(self, place: Path, kind: DatabaseKind, repository: str | None, *, timeout_s: float) -> None:
         """Download a database to its folder in `place`. Raises ScannerMissing, ImageNotScanned."""
         where = () if repository is None else (f"--{kind.name}-repository", repository)
         environment = {name: os.environ[name] for name in (*_PROXIES, *map(str.lower, _PROXIES)) if name in os.environ}
         arguments = ("--cache-dir", TRIVY_CWD, "image", f"--download-{kind.name}-only", "--no-progress", *where)
-        await self._run(place, arguments, wrap_unprivileged(), environment, None, timeout_s=timeout_s)
+        await self._run(place, arguments, make_unprivileged_sandbox(), environment, None, timeout_s=timeout_s)
 
-    async def _report(
+    async def _run_offline_report(
         self,
         place: Path,
         arguments: Sequence[str],
@@ -135,7 +135,7 @@ class Trivy:
         timeout_s: float,
     ) -> bytes:
         if self._offline is None or self._offline.problem:
-            self._offline = await wrap_offline()
+            self._offline = await make_offline_sandbox()
         async with open_cache(self.folder, with_java=java) as cache:
             whole = ("--cache-dir", str(cache), *arguments, *_NO_UPDATES, "--output", "report")
             await self._run(place, whole, self._offline, {}, log, timeout_s=timeout_s)
@@ -177,15 +177,15 @@ class Trivy:
         if limit.cancelled_caught:
             raise ImageNotScanned(f"Trivy took longer than {timeout_s:g} s")
         if done.returncode != 0:
-            reason = find_reason(done.stderr.decode(errors="replace") if log is None else _read_end(log))
+            reason = extract_fatal_error(done.stderr.decode(errors="replace") if log is None else _read_log_tail(log))
             raise ImageNotScanned(f"Trivy failed: {reason or f'exit code {done.returncode}'}")
 
 
-def _read_end(log: IO[bytes]) -> str:
+def _read_log_tail(log: IO[bytes]) -> str:
     log.seek(max(0, log.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
     return log.read().decode(errors="replace")
 
 
-def _read_unidentified(log: IO[bytes]) -> list[str]:
+def _read_unidentified_archives(log: IO[bytes]) -> list[str]:
     log.seek(0)
-    return find_unidentified(line.decode(errors="replace") for line in log)
+    return find_unidentified_archives(line.decode(errors="replace") for line in log)

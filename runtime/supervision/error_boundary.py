@@ -148,7 +148,7 @@ class UnitErrorBoundary:
                     part.clear(f"{self._kind} {name}")
 
 
-def describe(error: BaseException) -> str:
+def describe_error_location(error: BaseException) -> str:
     """Describe an error by its type and the line that raised it, as in ``ValueError in log_targets.py:36``.
 
     The error's message is omitted, because it may contain a password and the description is shown to alert receivers
@@ -165,9 +165,9 @@ def describe(error: BaseException) -> str:
     return f"{type(error).__name__}{place}"
 
 
-def explain(error: BaseException) -> str:
+def explain_unexpected_error(error: BaseException) -> str:
     """Return a message about an unexpected error, for the status of the object that caused it."""
-    return f"unexpected {describe(error)}; the node's log has the traceback"
+    return f"unexpected {describe_error_location(error)}; the node's log has the traceback"
 
 
 _OWN_PACKAGES = ("hivemind.", "runtime.", "consensus.", "api.", "membership.")

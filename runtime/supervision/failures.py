@@ -10,7 +10,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.supervision.error_boundary import describe
+from runtime.supervision.error_boundary import describe_error_location
 
 log = structlog.get_logger()
 
@@ -30,7 +30,7 @@ class Failure(Struct, frozen=True):
     cause: str
 
 
-class _Entry(Struct):
+class _FailureRecord(Struct):
     cause: str
     logged_at_s: float
     until_s: float
@@ -44,12 +44,12 @@ class Failures:
     """
 
     def __init__(self) -> None:
-        self._entries: dict[tuple[str, str], _Entry] = {}
+        self._entries: dict[tuple[str, str], _FailureRecord] = {}
         self._changed = trio.Event()
         self._token = trio.lowlevel.current_trio_token()
         self.counts: Counter[str] = Counter()
 
-    def open_component(self, part: str) -> ComponentFailures:
+    def make_component_sink(self, part: str) -> ComponentFailures:
         """Return the sink through which a component reports its errors."""
         self.counts[part] += 0
         return ComponentFailures(self, part, self._token)
@@ -70,12 +70,12 @@ class Failures:
 
     def add(self, part: str, unit: str, error: BaseException, lasting: bool) -> None:
         """Record an error, and log it with its traceback unless the same error was logged recently."""
-        now_s, cause = trio.current_time(), describe(error)
+        now_s, cause = trio.current_time(), describe_error_location(error)
         self.counts[part] += 1
         entry = self._entries.get((part, unit))
         if entry is None or entry.cause != cause or now_s >= entry.logged_at_s + _LOG_AGAIN_S:
             log.error("part_failed", part=part, **({"unit": unit} if unit else {}), exc_info=error)
-            entry = self._entries[part, unit] = _Entry(cause, logged_at_s=now_s, until_s=now_s)
+            entry = self._entries[part, unit] = _FailureRecord(cause, logged_at_s=now_s, until_s=now_s)
             self._changed.set()
         entry.until_s = math.inf if lasting else now_s + QUIET_S
 

@@ -63,7 +63,7 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
 """For each event name: what the node fails to do, and what the operator should do."""
 
 
-class _Entry(Struct):
+class _ProblemRecord(Struct):
     since_s: float
     reason: str = ""
     lasting_at_s: float = math.inf
@@ -74,13 +74,13 @@ class Problems:
     """The current problems of one daemon. Times are on trio's clock."""
 
     def __init__(self) -> None:
-        self._entries: dict[tuple[str, str], _Entry] = {}
+        self._entries: dict[tuple[str, str], _ProblemRecord] = {}
         self._has_entries = trio.Event()
 
     def note(self, event: str, subject: str, reason: str, again_s: float) -> None:
         now_s, entry = trio.current_time(), self._entries.get((event, subject))
         if entry is None or entry.until_s <= now_s:
-            entry = self._entries[event, subject] = _Entry(now_s)
+            entry = self._entries[event, subject] = _ProblemRecord(now_s)
         entry.reason, entry.until_s = reason, now_s + 2 * again_s + _ATTEMPT_S
         if again_s == math.inf or now_s >= entry.since_s + PERSISTENT_AFTER_S:
             entry.lasting_at_s = entry.since_s + PERSISTENT_AFTER_S

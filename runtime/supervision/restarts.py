@@ -18,7 +18,7 @@ It is shorter than `failures.QUIET_S`, so that the alert for work that keeps fai
 """
 
 
-async def keep_running(unit: str, run: Callable[[], Awaitable[object]]) -> None:
+async def run_with_restarts(unit: str, run: Callable[[], Awaitable[object]]) -> None:
     """Call `run` until it returns normally. Report each error as a failure of `unit`, and retry with backoff.
 
     A unit that is cancelled, because its object was changed or deleted, no longer counts as failing.

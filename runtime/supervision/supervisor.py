@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from runtime.supervision.error_boundary import current_component
 from runtime.supervision.failures import Failures
-from runtime.supervision.restarts import StartSignal, keep_running
+from runtime.supervision.restarts import StartSignal, run_with_restarts
 
 
 class Component(Struct, frozen=True):
@@ -47,20 +47,20 @@ class Supervisor:
                 await started.wait()
 
     async def _supervise(self, part: Component, started: trio.Event) -> None:
-        current_component.set(self._failures.open_component(part.name))
+        current_component.set(self._failures.make_component_sink(part.name))
 
         async def attempt() -> None:
             try:
                 await self._run(part, started)
             except Exception:
                 # The component's next run does not know which persistent errors this run recorded, so let them expire.
-                # `keep_running` records this error and restarts the component.
+                # `run_with_restarts` records this error and restarts the component.
                 self._failures.release(part.name)
                 raise
             finally:
                 started.set()
 
-        await keep_running("", attempt)
+        await run_with_restarts("", attempt)
 
     async def _run(self, part: Component, started: trio.Event) -> None:
         if "task_status" in signature(part.run).parameters:

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import trio
 
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 
 Key = TypeVar("Key", bound=Hashable)
 Work = Callable[[], Awaitable[None]]
@@ -39,4 +39,4 @@ class Workers:
 
 async def _run(scope: trio.CancelScope, unit: str, work: Work) -> None:
     with scope:
-        await keep_running(unit, work)
+        await run_with_restarts(unit, work)

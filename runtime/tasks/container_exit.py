@@ -5,7 +5,7 @@ from __future__ import annotations
 from runtime.engine.base import ContainerState
 
 
-def ended(container: ContainerState | None) -> bool:
+def has_exited(container: ContainerState | None) -> bool:
     return container is not None and container.status in ("exited", "dead")
 
 
@@ -19,7 +19,7 @@ _KILLED = 137
 INTERRUPTED = "stopped with its container engine or its machine"
 
 
-def exit_message(container: ContainerState, *, has_memory_limit: bool) -> str:
+def describe_exit(container: ContainerState, *, has_memory_limit: bool) -> str:
     """Return the exit reason to show to users, or "" if the engine gives none."""
     if container.interrupted:
         return INTERRUPTED

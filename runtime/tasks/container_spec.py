@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings, ReplicaFact, Ulimit
-from consensus.model.container_values import capability, device, security_option, sysctl_scope
+from consensus.model.container_values import device, normalize_capability, parse_security_option, sysctl_scope
 from consensus.model.devices import Holding, is_cdi_name
 from consensus.model.image import pinned
 from consensus.model.namespace import short
@@ -34,14 +34,14 @@ from runtime.engine.base import (
 )
 from runtime.engine.errors import InvalidSpec
 from runtime.health.inferred_ports import list_image_ports
-from runtime.network.overlay.attachment import Attachment
+from runtime.network.overlay.attachment import NetworkAttachment
 from runtime.volumes.mounting.mounts import container_mounts
 
 _REFERENCE = re.compile(r"\$\(([A-Za-z_][A-Za-z0-9_]*)\)")
 _NO_SEARCH, _EDNS0 = ".", "edns0"
 
 
-class Replica(Struct, frozen=True, kw_only=True):
+class ReplicaSettings(Struct, frozen=True, kw_only=True):
     """The settings that all containers of one task share.
 
     Attributes:
@@ -63,7 +63,7 @@ class Replica(Struct, frozen=True, kw_only=True):
     node_id: str
     node_address: str = ""
     address: str | None = None
-    attachment: Attachment | None = None
+    attachment: NetworkAttachment | None = None
     find_volume: Callable[[str], Volume | None] = lambda name: None
     engine_names: Mapping[str, str] = {}
     service_links: Mapping[str, str] = {}
@@ -72,7 +72,7 @@ class Replica(Struct, frozen=True, kw_only=True):
 
 
 def container_spec(
-    replica: Replica, container: AppSpec | SideContainer, *, image: ImageRef | None = None, joins: str = ""
+    replica: ReplicaSettings, container: AppSpec | SideContainer, *, image: ImageRef | None = None, joins: str = ""
 ) -> ContainerSpec:
     """Build the spec for one container of `replica`. Pass the replica's own spec as `container` for the main one.
 
@@ -88,8 +88,8 @@ def container_spec(
     """
     task, spec = replica.task, replica.spec
     check = None if image is None or container.health_check is not None or task.run else image.health_check
-    facts = {**replica.service_links, **_facts_env(replica, container)}
-    command, args = command_line(container)
+    facts = {**replica.service_links, **_resolve_env_fields(replica, container)}
+    command, args = resolve_command_and_args(container)
     is_replica = container is spec and not task.run
     image_ports = list_image_ports(image, command, args) if image is not None and is_replica else ()
     resources = container.resources
@@ -100,7 +100,7 @@ def container_spec(
         command=_expand_words(command, facts),
         args=_expand_words(args, facts),
         env={
-            **_run_env(task),
+            **_make_job_env(task),
             **facts,
             **{name: _expand_references(text, facts) for name, text in container.env.items()},
         },
@@ -120,7 +120,7 @@ def container_spec(
         pids_limit=container.pids_limit,
         mounts=container_mounts(
             container,
-            labels.replica_of(task.id),
+            labels.get_parent_task_id(task.id),
             find_volume=replica.find_volume,
             engine_name=lambda name: replica.engine_names.get(name, ""),
             name="" if container is spec else container.name,
@@ -134,10 +134,10 @@ def container_spec(
         group_add=tuple(map(str, (*container.group_add, *(() if spec.fs_group is None else (spec.fs_group,))))),
         workdir=container.working_dir,
         read_only=container.read_only,
-        cap_add=tuple(map(capability, container.cap_add)),
-        cap_drop=tuple(map(capability, container.cap_drop)),
+        cap_add=tuple(map(normalize_capability, container.cap_add)),
+        cap_drop=tuple(map(normalize_capability, container.cap_drop)),
         privileged=container.privileged,
-        security_opt=tuple("=".join(security_option(text)) for text in container.security_opt),
+        security_opt=tuple("=".join(parse_security_option(text)) for text in container.security_opt),
         devices=tuple(device(text) for text in container.devices if not is_cdi_name(text)),
         cdi_devices=_find_cdi_devices(replica, container),
         ulimits={
@@ -157,18 +157,18 @@ def container_spec(
         ),
     )
     if container is spec:
-        own = msgspec.structs.replace(own, ports=_ports(spec))
+        own = msgspec.structs.replace(own, ports=_make_container_ports(spec))
         if spec.database is not None:
             switch = Mount(kind="tmpfs", source="", target=MARKER_DIRECTORY, size_bytes=4096, mode=0o555)
             own = msgspec.structs.replace(own, mounts=(*own.mounts, switch))
     return (
         msgspec.structs.replace(own, network=f"{CONTAINER_MODE_PREFIX}{joins}")
         if joins
-        else _with_network(own, replica)
+        else _add_network_settings(own, replica)
     )
 
 
-def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> tuple[str, ...]:
+def _find_cdi_devices(replica: ReplicaSettings, container: AppSpec | SideContainer) -> tuple[str, ...]:
     """Return the names of the CDI devices allocated to the container. Raises `InvalidSpec` if they are missing."""
     if not (container.gpus or any(map(is_cdi_name, container.devices))):
         return ()
@@ -177,7 +177,9 @@ def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> t
     return replica.holding.names["" if container is replica.spec else container.name]
 
 
-def command_line(container: WorkloadSpec | SideContainer) -> tuple[tuple[str, ...] | None, tuple[str, ...] | None]:
+def resolve_command_and_args(
+    container: WorkloadSpec | SideContainer,
+) -> tuple[tuple[str, ...] | None, tuple[str, ...] | None]:
     """Return the engine's `command` and `args`, which replace the image's entrypoint and command.
 
     Without `entrypoint`, the container's `command` replaces the image's entrypoint, as in Kubernetes. With it,
@@ -190,7 +192,7 @@ def command_line(container: WorkloadSpec | SideContainer) -> tuple[tuple[str, ..
     return tuple(container.entrypoint), None if command is args is None else (*(command or ()), *(args or ()))
 
 
-def _ports(spec: AppSpec) -> tuple[ContainerPort, ...]:
+def _make_container_ports(spec: AppSpec) -> tuple[ContainerPort, ...]:
     return tuple(
         ContainerPort(
             container_port=port.container_port, protocol=cast(PortProtocol, port.protocol), host_port=port.host_port
@@ -199,7 +201,7 @@ def _ports(spec: AppSpec) -> tuple[ContainerPort, ...]:
     )
 
 
-def _with_network(container: ContainerSpec, replica: Replica) -> ContainerSpec:
+def _add_network_settings(container: ContainerSpec, replica: ReplicaSettings) -> ContainerSpec:
     """Return `container` with its replica's network, DNS and hostname settings."""
     spec, attachment = replica.spec, replica.attachment
     resolvers = () if attachment is None or spec.network_mode == "none" else attachment.resolvers
@@ -234,7 +236,7 @@ def image_check(container_labels: Mapping[str, str]) -> ImageHealthCheck | None:
         return None  # The user set a label of this name.
 
 
-def _run_env(task: Task) -> dict[str, str]:
+def _make_job_env(task: Task) -> dict[str, str]:
     """Return the environment variables of a job task: the id of its run, and its zero-based index in the run."""
     return {"HIVEMIND_RUN": task.run, "HIVEMIND_RUN_INDEX": str(task.slot - 1)} if task.run else {}
 
@@ -248,7 +250,7 @@ def _expand_references(text: str, facts: Mapping[str, str]) -> str:
     return _REFERENCE.sub(lambda match: facts.get(match[1], match[0]), text) if facts else text
 
 
-def _facts_env(replica: Replica, container: ContainerSettings) -> dict[str, str]:
+def _resolve_env_fields(replica: ReplicaSettings, container: ContainerSettings) -> dict[str, str]:
     """Return the environment variables that `env_fields` requests, such as the replica's address or slot.
 
     Raises `InvalidSpec` if a value is not known yet.

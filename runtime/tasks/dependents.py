@@ -10,7 +10,7 @@ from __future__ import annotations
 import structlog
 import trio
 
-from consensus.queries.apps.stop_order import find_ending_dependents, may_run
+from consensus.queries.apps.stop_order import find_stopping_dependents, may_be_running
 from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
@@ -21,11 +21,13 @@ async def wait_for_dependents(fsm: StateMachine, task_id: str) -> None:
     task = fsm.state.tasks.get(task_id)
     if task is None or task.run or task.app in fsm.state.apps:
         return
-    dependents = find_ending_dependents(fsm.state, fsm.state.specs[task.app, task.revision])
+    dependents = find_stopping_dependents(fsm.state, fsm.state.specs[task.app, task.revision])
     with trio.move_on_after(dependents.bound_s):
         while True:
             state, index = fsm.state, fsm.watch.index
-            if not any(each in state.tasks and may_run(state, state.tasks[each]) for each in dependents.task_ids):
+            if not any(
+                each in state.tasks and may_be_running(state, state.tasks[each]) for each in dependents.task_ids
+            ):
                 return
             await fsm.watch.wait_past(index)
     log.warning("stopped_before_dependents", task=task_id, after_s=dependents.bound_s)

@@ -11,12 +11,12 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.task import NETWORK_HOLDER, Health, TaskState
-from consensus.model.wait import AwaitsWriter, sentence
+from consensus.model.wait import AwaitsWriter, format_wait_reason
 from runtime import labels
 from runtime.health.aggregation import Verdict
-from runtime.health.plan import Action
+from runtime.health.plan import ResolvedAction
 from runtime.health.prober import NO_CHECK, Prober, run_probe_safely
-from runtime.supervision.error_boundary import catch_and_report, explain, report_error
+from runtime.supervision.error_boundary import catch_and_report, explain_unexpected_error, report_error
 from runtime.tasks.effects import (
     Cancel,
     Create,
@@ -27,8 +27,8 @@ from runtime.tasks.effects import (
     Operation,
     RecordFailure,
     Remove,
-    Report,
     ReportRemoved,
+    ReportStatus,
     RetryAt,
     Start,
     StartListenerCheck,
@@ -40,19 +40,19 @@ from runtime.tasks.effects import (
     StopServiceProbes,
 )
 from runtime.tasks.inputs import (
+    AllowedActions,
     Cancelled,
     ContainerListed,
-    Desired,
     EngineReachable,
     EngineUnreachable,
     Failed,
+    HealthProbed,
     Input,
     ListenersChecked,
     LoginsChanged,
-    Permitted,
+    OperationProgressed,
     PortsProbed,
-    Probed,
-    Progressed,
+    TaskAssigned,
     TimerFired,
     Unassigned,
 )
@@ -98,7 +98,7 @@ class TaskDriver:
         self._reporter = reporter
         self._lifecycles: dict[str, TaskLifecycle] = {}
         self._scopes: dict[tuple[str, int], trio.CancelScope] = {}
-        self._permitted = Permitted(start=False, remove=False)
+        self._permitted = AllowedActions(start=False, remove=False)
         self._listed = False
         self._engine_problem: str | None = None
         self._replicas = Replicas(nursery, self, operations, reporter)
@@ -117,78 +117,78 @@ class TaskDriver:
         """Feed an input to the task's lifecycle, creating it if necessary, and perform the resulting effects."""
         if isinstance(item, ContainerListed) and labels.side_container_name(task_id) == NETWORK_HOLDER:
             # An earlier daemon may have created a network holder (pause container) for a replica whose spec needs none.
-            self._replicas.add_holder(labels.replica_of(task_id))
+            self._replicas.add_pause_container(labels.get_parent_task_id(task_id))
         lifecycle = self._lifecycles.get(task_id)
         if lifecycle is None:
             lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
-            self._feed(lifecycle, self._permitted)
+            self._step_lifecycle(lifecycle, self._permitted)
             if self._engine_problem is not None:
-                self._feed(lifecycle, EngineUnreachable(self._engine_problem))
-            self._feed(lifecycle, item)
+                self._step_lifecycle(lifecycle, EngineUnreachable(self._engine_problem))
+            self._step_lifecycle(lifecycle, item)
             if self._listed and not isinstance(item, ContainerListed):
                 # The first listing showed no container of this task, and none was created since.
-                self._feed(lifecycle, ContainerListed(None))
+                self._step_lifecycle(lifecycle, ContainerListed(None))
         else:
-            self._feed(lifecycle, item)
-        if isinstance(item, Desired | Unassigned) and not labels.is_side_container(task_id):
+            self._step_lifecycle(lifecycle, item)
+        if isinstance(item, TaskAssigned | Unassigned) and not labels.is_side_container(task_id):
             with catch_and_report(f"container {task_id}"):
                 self._replicas.follow(task_id, item)
 
-    def run_again(self, task_id: str, desired: Desired) -> None:
+    def restart_lifecycle(self, task_id: str, desired: TaskAssigned) -> None:
         """Restart an exited container by replacing its lifecycle with a new one."""
         before = self._lifecycles[task_id]
         lifecycle = self._lifecycles[task_id] = TaskLifecycle(task_id)
         # Feed the permissions last, so that the lifecycle does nothing until it knows the whole situation.
-        self._feed(lifecycle, ContainerListed(before.container))
-        self._feed(lifecycle, desired)
+        self._step_lifecycle(lifecycle, ContainerListed(before.container))
+        self._step_lifecycle(lifecycle, desired)
         if self._engine_problem is not None:
-            self._feed(lifecycle, EngineUnreachable(self._engine_problem))
-        self._feed(lifecycle, self._permitted)
+            self._step_lifecycle(lifecycle, EngineUnreachable(self._engine_problem))
+        self._step_lifecycle(lifecycle, self._permitted)
 
-    def feed_known(self, lifecycle: TaskLifecycle, item: Input) -> None:
+    def send_if_current(self, lifecycle: TaskLifecycle, item: Input) -> None:
         """Feed an input to `lifecycle`, unless it has been discarded in the meantime."""
         if self._lifecycles.get(lifecycle.task_id) is lifecycle:
-            self._feed(lifecycle, item)
+            self._step_lifecycle(lifecycle, item)
 
-    def permit(self, permitted: Permitted) -> None:
+    def set_allowed_actions(self, permitted: AllowedActions) -> None:
         self._permitted = permitted
         for lifecycle in self:
-            self._feed(lifecycle, permitted)
+            self._step_lifecycle(lifecycle, permitted)
 
     def on_engine_unreachable(self, reason: str) -> None:
         """Record that the engine is unreachable. No new operations start until `on_engine_reachable` is called."""
         self._engine_problem = reason
         for lifecycle in self:
-            self._feed(lifecycle, EngineUnreachable(reason))
+            self._step_lifecycle(lifecycle, EngineUnreachable(reason))
 
     def on_engine_reachable(self) -> None:
         self._engine_problem = None
         for lifecycle in self:
-            self._feed(lifecycle, EngineReachable())
+            self._step_lifecycle(lifecycle, EngineReachable())
 
     def retry_pulls(self) -> None:
         """Retry failed pulls immediately, because registry credentials may have changed."""
         for lifecycle in self:
             if lifecycle.status.state is TaskState.FAILED:
-                self._feed(lifecycle, LoginsChanged())
+                self._step_lifecycle(lifecycle, LoginsChanged())
 
     def listed(self) -> None:
         """Record that the engine's containers have been listed, so a task without a known container has none."""
         self._listed = True
 
-    def _feed(self, lifecycle: TaskLifecycle, item: Input) -> None:
+    def _step_lifecycle(self, lifecycle: TaskLifecycle, item: Input) -> None:
         before = lifecycle.status
         try:
             effects = lifecycle.handle(item, trio.current_time())
         except Exception as error:
             report_error(f"container {lifecycle.task_id}", error)
-            effects = lifecycle.salvage(explain(error))
+            effects = lifecycle.salvage(explain_unexpected_error(error))
             if lifecycle not in self._retrying:
                 self._retrying.add(lifecycle)
-                self._nursery.start_soon(self._retry, lifecycle)
+                self._nursery.start_soon(self._retry_after_error, lifecycle)
         for effect in effects:
             try:
-                self._perform(lifecycle, effect)
+                self._perform_effect(lifecycle, effect)
             except Exception as error:
                 report_error(f"container {lifecycle.task_id}", error)
         if lifecycle.status.state is TaskState.FAILED and lifecycle.status != before:
@@ -198,16 +198,16 @@ class TaskDriver:
             self._unwanted_changed = trio.Event()
         self._replicas.mark_changed(lifecycle.task_id)
 
-    def _perform(self, lifecycle: TaskLifecycle, effect: Effect) -> None:
+    def _perform_effect(self, lifecycle: TaskLifecycle, effect: Effect) -> None:
         task_id = lifecycle.task_id
         match effect:
             case EnsureImage() | Create() | Start() | Inspect() | Stop() | Remove():
                 scope = self._scopes[task_id, effect.number] = trio.CancelScope()
-                self._nursery.start_soon(self._operate, lifecycle, effect, scope)
+                self._nursery.start_soon(self._run_operation, lifecycle, effect, scope)
             case Cancel(number):
                 self._scopes[task_id, number].cancel()
             case RetryAt(at_s):
-                self._nursery.start_soon(self._wake_at, lifecycle, at_s)
+                self._nursery.start_soon(self._fire_timer_at, lifecycle, at_s)
             case StartProbes():
                 self._start_probes(lifecycle, effect)
             case StartPortCheck():
@@ -218,7 +218,7 @@ class TaskDriver:
                     task_id,
                     container,
                     wait,
-                    lambda result: self._feed(lifecycle, ListenersChecked(result)),
+                    lambda result: self._step_lifecycle(lifecycle, ListenersChecked(result)),
                 )
             case StopPortCheck():
                 self._prober.stop_port_check(task_id)
@@ -228,7 +228,7 @@ class TaskDriver:
                 self._prober.stop_service(task_id, service)
             case RecordFailure(message):
                 self._prober.note(task_id, Health.FAILED, message)
-            case Report():
+            case ReportStatus():
                 self._replicas.report(task_id, effect)
             case ReportRemoved():
                 self._replicas.report_removed(task_id)
@@ -236,7 +236,7 @@ class TaskDriver:
                 # A late timer can make a forgotten lifecycle return Forget again, when its task has a new lifecycle.
                 if self._lifecycles.get(task_id) is lifecycle:
                     del self._lifecycles[task_id]
-                    self._operations.ended(labels.replica_of(task_id))
+                    self._operations.ended(labels.get_parent_task_id(task_id))
                     self._prober.forget(task_id)
                     self._reporter.drop(task_id)
             case _:
@@ -252,7 +252,9 @@ class TaskDriver:
             lifecycle.task_id,
             effect.checks,
             since=Verdict(effect.health, effect.message, effect.findings),
-            changed=lambda new: self._feed(lifecycle, Probed(run, new.health, new.message, service, new.findings)),
+            changed=lambda new: self._step_lifecycle(
+                lifecycle, HealthProbed(run, new.health, new.message, service, new.findings)
+            ),
             service=service,
         )
 
@@ -263,12 +265,12 @@ class TaskDriver:
             effect.target,
             effect.container,
             serves=effect.serves,
-            changed=lambda new: self._feed(
+            changed=lambda new: self._step_lifecycle(
                 lifecycle, PortsProbed(effect.restart_count, new.health, new.message, new.findings)
             ),
         )
 
-    async def _operate(self, lifecycle: TaskLifecycle, operation: Operation, scope: trio.CancelScope) -> None:
+    async def _run_operation(self, lifecycle: TaskLifecycle, operation: Operation, scope: trio.CancelScope) -> None:
         answer: Input = Cancelled(operation.number)
         with scope:
             try:
@@ -277,9 +279,9 @@ class TaskDriver:
                 report_error(f"container {lifecycle.task_id}", error)
                 self._awaiting_volume.discard(lifecycle.task_id)
                 # The error is not the container's fault, so it must not count against the restart policy.
-                answer = Failed(operation.number, explain(error), unready=True)
+                answer = Failed(operation.number, explain_unexpected_error(error), unready=True)
         del self._scopes[lifecycle.task_id, operation.number]
-        self._feed(lifecycle, answer)
+        self._step_lifecycle(lifecycle, answer)
 
     async def _perform_when_allowed(self, lifecycle: TaskLifecycle, operation: Operation) -> Input | None:
         """Wait until the operation is allowed, and perform it. Return None if the task should no longer run."""
@@ -295,9 +297,9 @@ class TaskDriver:
             return None
         if isinstance(turn, Stop | Remove):
             await self._operations.fences.before_stop(lifecycle.task_id)
-        return await self._operations.perform(turn, lambda progress: self._feed(lifecycle, progress))
+        return await self._operations.perform(turn, lambda progress: self._step_lifecycle(lifecycle, progress))
 
-    async def _run_pre_stop(self, task_id: str, stop: Stop, action: Action) -> Stop:
+    async def _run_pre_stop(self, task_id: str, stop: Stop, action: ResolvedAction) -> Stop:
         """Run the pre-stop hook, and return `stop` with the remaining grace period.
 
         A failure does not prevent the stop.
@@ -313,24 +315,24 @@ class TaskDriver:
     async def _await_volumes(self, lifecycle: TaskLifecycle, number: int) -> bool:
         """Wait until the task may write to its volumes. Return False if the task should no longer run."""
         self._awaiting_volume.add(lifecycle.task_id)
-        while lifecycle.wanted and (other := self._turns.before(lifecycle, self._possible_writers())) is not None:
-            wait = AwaitsWriter(labels.replica_of(other.task_id))
-            self._feed(lifecycle, Progressed(number, sentence(wait), wait))
+        while lifecycle.wanted and (other := self._turns.before(lifecycle, self._list_possible_writers())) is not None:
+            wait = AwaitsWriter(labels.get_parent_task_id(other.task_id))
+            self._step_lifecycle(lifecycle, OperationProgressed(number, format_wait_reason(wait), wait))
             # Poll, because a later deploy may allow two running tasks to share the volume without changing either task.
             with trio.move_on_after(_RECHECK_WRITERS_S if other.wanted else math.inf):
                 await self._unwanted_changed.wait()
         self._awaiting_volume.discard(lifecycle.task_id)
         return lifecycle.wanted
 
-    def _possible_writers(self) -> list[TaskLifecycle]:
+    def _list_possible_writers(self) -> list[TaskLifecycle]:
         """Return the lifecycles whose containers may be writing to volumes: all except those waiting for a volume."""
         return [lifecycle for task_id, lifecycle in self._lifecycles.items() if task_id not in self._awaiting_volume]
 
-    async def _retry(self, lifecycle: TaskLifecycle) -> None:
+    async def _retry_after_error(self, lifecycle: TaskLifecycle) -> None:
         await trio.sleep(RETRY_AFTER_ERROR_S)
         self._retrying.discard(lifecycle)
-        self.feed_known(lifecycle, TimerFired())
+        self.send_if_current(lifecycle, TimerFired())
 
-    async def _wake_at(self, lifecycle: TaskLifecycle, at_s: float) -> None:
+    async def _fire_timer_at(self, lifecycle: TaskLifecycle, at_s: float) -> None:
         await trio.sleep_until(at_s)
-        self._feed(lifecycle, TimerFired())
+        self._step_lifecycle(lifecycle, TimerFired())

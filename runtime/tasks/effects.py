@@ -14,7 +14,7 @@ from consensus.model.task import Health, Task, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from runtime.engine.base import ContainerState, PullPolicy
 from runtime.health.inferred_ports import PortWait
-from runtime.health.plan import Action, Checks
+from runtime.health.plan import Checks, ResolvedAction
 from runtime.health.port_verdict import PortTarget
 from runtime.logs.former_container import FormerContainer
 
@@ -66,7 +66,7 @@ class Stop(Struct, frozen=True):
     number: int
     engine_id: str
     grace_s: float | None
-    pre_stop: Action | None = None
+    pre_stop: ResolvedAction | None = None
 
 
 class Remove(Struct, frozen=True):
@@ -155,7 +155,7 @@ class RecordFailure(Struct, frozen=True):
     message: str
 
 
-class Report(Struct, frozen=True):
+class ReportStatus(Struct, frozen=True):
     """Report the task's status to the cluster.
 
     `waits_for` is set if the container is ready to start, but must wait for another task that writes to its volume.
@@ -185,7 +185,7 @@ Effect = (
     | StopProbes
     | StopServiceProbes
     | RecordFailure
-    | Report
+    | ReportStatus
     | ReportRemoved
     | Forget
 )

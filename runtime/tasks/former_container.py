@@ -8,10 +8,10 @@ from runtime.engine.base import ContainerState
 from runtime.logs.former_container import FormerContainer
 
 
-def former_container(task_id: str, container: ContainerState) -> FormerContainer | None:
+def identify_former_container(task_id: str, container: ContainerState) -> FormerContainer | None:
     """Reconstruct an unknown task from its container's labels, without the namespace. Return None if impossible."""
     app, node_id = container.labels.get(labels.APP), container.labels.get(labels.NODE)
-    slot = labels.replica_of(task_id).split(".")[-2:-1]
+    slot = labels.get_parent_task_id(task_id).split(".")[-2:-1]
     if not app or not slot or not slot[0].isdecimal():
         return None
     created_at_s = container.created_at_s

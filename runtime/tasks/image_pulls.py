@@ -63,7 +63,7 @@ class ImageRequest(Struct, frozen=True):
     platform: str = ""
 
 
-def list_requests(spec: AppSpec) -> list[ImageRequest]:
+def list_image_requests(spec: AppSpec) -> list[ImageRequest]:
     """Return requests for all images that a replica needs in order to start."""
     images = (spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers))
     return [
@@ -108,7 +108,7 @@ class ImageBackups(Protocol):
         """Return advice on how a restore can proceed without an image, or "" if no restore is blocking a deploy."""
 
 
-class _Key(Struct, frozen=True):
+class _PullKey(Struct, frozen=True):
     """The key under which concurrent pulls are shared.
 
     It includes the credentials, because a namespace could otherwise obtain another namespace's private images. A
@@ -123,13 +123,13 @@ class _Key(Struct, frozen=True):
     platform: str = ""
 
 
-class _Refusal(Struct, frozen=True):
+class _RejectedLogin(Struct, frozen=True):
     login: RegistryLogin | None
     message: str
     until_s: float
 
 
-class _Pull:
+class _SharedPull:
     def __init__(self) -> None:
         self.done = trio.Event()
         self.progress: PullProgress | None = None
@@ -163,8 +163,8 @@ class ImagePulls:
         self._keeper = keeper
         self._source = source
         self._logins = logins or NoLogins()
-        self._pulls: dict[_Key, _Pull] = {}
-        self._refusals: dict[_Key, _Refusal] = {}
+        self._pulls: dict[_PullKey, _SharedPull] = {}
+        self._refusals: dict[_PullKey, _RejectedLogin] = {}
         self._resolved: dict[str, ImageRef] = {}
         self._fetched: set[str] = set()
         """The tags from `tag_for_digest` that stand in for digest references on this engine."""
@@ -207,15 +207,15 @@ class ImagePulls:
                 raise ImagePullFailed(f"cannot pull {request.image}, which the cluster holds: {reason}") from error
         else:
             try:
-                found = await self._from_registry(request, on_progress)
+                found = await self._pull_from_registry(request, on_progress)
             except EngineError as error:
-                if self.backups is None or not restores or not _may_replace(request, error):
+                if self.backups is None or not restores or not _may_use_fallback_source(request, error):
                     raise
-                found = await self._restore(self.backups, request, on_progress, error)
+                found = await self._load_from_backup(self.backups, request, on_progress, error)
         self._resolved[self.name_on_engine(request.image, request.namespace)] = found
         return found
 
-    async def _restore(
+    async def _load_from_backup(
         self, backups: ImageBackups, request: ImageRequest, notify: Listener, failure: EngineError
     ) -> ImageRef:
         """Load the image from a backup, after all other sources have failed with `failure`."""
@@ -256,7 +256,7 @@ class ImagePulls:
         """Return whether the registry has the image, ignoring any local copy. Raises `EngineError`."""
         return await self._engine.in_registry(image, login=await self._logins.login_for(image, namespace))
 
-    async def _from_registry(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
+    async def _pull_from_registry(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
         try:
             wanted = request.policy != "never"
             login = await self._logins.login_for(request.image, request.namespace) if wanted else None
@@ -276,12 +276,12 @@ class ImagePulls:
 
         `failure`, if set, is the reason why the registry cannot be used.
         """
-        key = _Key(_canonical_name(request.image), request.policy, platform=request.platform)
+        key = _PullKey(_canonical_name(request.image), request.policy, platform=request.platform)
         key = replace(key, namespace=request.namespace) if login is None else replace(key, login=login.source)
         refused = None if request.by_user else self._refusals.get(key)
         if refused is not None and refused.login == login and trio.current_time() < refused.until_s:
             failure = RegistryRefused(refused.message)
-        if failure is not None and not self._may_fetch(request, failure):
+        if failure is not None and not self._may_fetch_from_peer(request, failure):
             raise failure
         while True:
             pull = self._pulls.get(key)
@@ -300,13 +300,13 @@ class ImagePulls:
 
     async def _lead(
         self,
-        key: _Key,
+        key: _PullKey,
         request: ImageRequest,
         login: RegistryLogin | None,
         on_progress: Listener,
         failure: EngineError | None,
     ) -> ImageRef:
-        pull = self._pulls[key] = _Pull()
+        pull = self._pulls[key] = _SharedPull()
         pull.listeners.append(on_progress)
 
         def notify(progress: PullProgress) -> None:
@@ -320,7 +320,7 @@ class ImagePulls:
                 if failure is None:
                     pull.result = await self._pull_or_fetch(key, request, login, notify)
                 else:
-                    pull.result = await self._fetch(request, login, notify, failure)
+                    pull.result = await self._get_local_or_from_peer(request, login, notify, failure)
             self._resolved[request.image] = pull.result
             return pull.result
         except EngineError as error:
@@ -330,13 +330,13 @@ class ImagePulls:
             del self._pulls[key]
             pull.done.set()
 
-    def _record_refusal(self, key: _Key, refusal: _Refusal) -> None:
+    def _record_rejected_login(self, key: _PullKey, refusal: _RejectedLogin) -> None:
         now_s = trio.current_time()
         current = {key: known for key, known in self._refusals.items() if known.until_s > now_s}
         self._refusals = {**current, key: refusal}
 
     async def _pull_or_fetch(
-        self, key: _Key, request: ImageRequest, login: RegistryLogin | None, notify: Listener
+        self, key: _PullKey, request: ImageRequest, login: RegistryLogin | None, notify: Listener
     ) -> ImageRef:
         name = tag_for_digest(request.image)
         if name in self._fetched and request.policy == "missing" and not (request.by_user or request.platform):
@@ -347,19 +347,21 @@ class ImagePulls:
             image = await self._pull(request, login, notify)
         except EngineError as error:
             if isinstance(error, RegistryRefused):
-                self._record_refusal(key, _Refusal(login, str(error), trio.current_time() + REFUSAL_BACKOFF_S))
-            if not self._may_fetch(request, error):
+                self._record_rejected_login(
+                    key, _RejectedLogin(login, str(error), trio.current_time() + REFUSAL_BACKOFF_S)
+                )
+            if not self._may_fetch_from_peer(request, error):
                 raise
-            return await self._fetch(request, login, notify, error)
+            return await self._get_local_or_from_peer(request, login, notify, error)
         self._refusals.pop(key, None)
         self._fetched.discard(name)
         return image
 
-    def _may_fetch(self, request: ImageRequest, failure: EngineError) -> bool:
+    def _may_fetch_from_peer(self, request: ImageRequest, failure: EngineError) -> bool:
         """Return whether another node could supply the image. That requires a digest, since tags can differ by node."""
-        return self.fetch is not None and bool(digest_in(request.image)) and _may_replace(request, failure)
+        return self.fetch is not None and bool(digest_in(request.image)) and _may_use_fallback_source(request, failure)
 
-    async def _fetch(
+    async def _get_local_or_from_peer(
         self, request: ImageRequest, login: RegistryLogin | None, notify: Listener, failure: EngineError
     ) -> ImageRef:
         """Get the image from this node or a peer after the registry failed. Re-raise `failure` if no node has it."""
@@ -425,7 +427,7 @@ class ImagePulls:
             return await ensure()
 
 
-def _may_replace(request: ImageRequest, failure: EngineError) -> bool:
+def _may_use_fallback_source(request: ImageRequest, failure: EngineError) -> bool:
     """Return whether another node or a backup may supply the image after the registry failed.
 
     Not if this node caused the failure, a user is waiting for the pull, or a specific platform was requested.

@@ -14,10 +14,10 @@ from consensus.model.wait import AwaitsWriter
 from consensus.queries.apps.awaited_ports import AwaitedPorts
 from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ContainerState
-from runtime.health.inferred_ports import Listening
+from runtime.health.inferred_ports import ListenerPollResult
 
 
-class Desired(Struct, frozen=True):
+class TaskAssigned(Struct, frozen=True):
     """The cluster state assigns the task to this node, either to run or to be removed.
 
     Attributes:
@@ -45,7 +45,7 @@ class Unassigned(Struct, frozen=True):
     """The cluster state does not assign the task to this node, or no longer does."""
 
 
-class Permitted(Struct, frozen=True):
+class AllowedActions(Struct, frozen=True):
     """Whether containers may be started and removed now. See `Agent` for when either is permitted."""
 
     start: bool
@@ -133,7 +133,7 @@ class Cancelled(Struct, frozen=True):
     number: int
 
 
-class Progressed(Struct, frozen=True):
+class OperationProgressed(Struct, frozen=True):
     """A progress update for a pull, or the reason why a start is waiting.
 
     `waits_for` is set if the start waits for another task that writes to the same volume.
@@ -145,7 +145,7 @@ class Progressed(Struct, frozen=True):
     findings: Findings = ()
 
 
-class Probed(Struct, frozen=True):
+class HealthProbed(Struct, frozen=True):
     """The health of the container run `restart_count` changed. `message` and `findings` describe a failed check.
 
     `service` is set if the result comes from a service's health check. "" is the app's own service.
@@ -170,7 +170,7 @@ class PortsProbed(Struct, frozen=True):
 class ListenersChecked(Struct, frozen=True):
     """A check has determined which ports the container listens on."""
 
-    result: Listening
+    result: ListenerPollResult
 
 
 class TimerFired(Struct, frozen=True):
@@ -178,9 +178,9 @@ class TimerFired(Struct, frozen=True):
 
 
 Input = (
-    Desired
+    TaskAssigned
     | Unassigned
-    | Permitted
+    | AllowedActions
     | EngineUnreachable
     | EngineReachable
     | LoginsChanged
@@ -192,8 +192,8 @@ Input = (
     | Succeeded
     | Failed
     | Cancelled
-    | Progressed
-    | Probed
+    | OperationProgressed
+    | HealthProbed
     | PortsProbed
     | ListenersChecked
     | TimerFired

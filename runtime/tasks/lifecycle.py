@@ -19,11 +19,11 @@ from consensus.model.restart import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import Verdict, first_verdict
+from runtime.health.aggregation import Verdict, make_initial_verdict
 from runtime.health.plan import Checks
 from runtime.logs.former_container import FormerContainer
 from runtime.tasks import status as task_status
-from runtime.tasks.container_exit import exit_message, ran_s
+from runtime.tasks.container_exit import describe_exit, ran_s
 from runtime.tasks.effects import (
     Cancel,
     Create,
@@ -34,40 +34,40 @@ from runtime.tasks.effects import (
     Operation,
     RecordFailure,
     Remove,
-    Report,
     ReportRemoved,
+    ReportStatus,
     RetryAt,
     Start,
     Stop,
 )
-from runtime.tasks.former_container import former_container
+from runtime.tasks.former_container import identify_former_container
 from runtime.tasks.inputs import (
+    AllowedActions,
     Cancelled,
     ContainerEvent,
     ContainerListed,
-    Desired,
     EngineReachable,
     EngineUnreachable,
     Failed,
     Fenced,
+    HealthProbed,
     Input,
     ListenersChecked,
     LoginsChanged,
-    Permitted,
+    OperationProgressed,
     PortsProbed,
-    Probed,
     ProcessExited,
-    Progressed,
     Succeeded,
+    TaskAssigned,
     TimerFired,
     TransferChanged,
     Unassigned,
 )
-from runtime.tasks.observations import Observations
-from runtime.tasks.pauses import Pauses
-from runtime.tasks.probing import Probing, checks_of, pre_stop_of
-from runtime.tasks.restart_grace import RestartGrace, is_docker_style
-from runtime.tasks.restarts import STEADY_AFTER_S, Restarts
+from runtime.tasks.observations import HealthObservations
+from runtime.tasks.pauses import TaskDelays
+from runtime.tasks.probing import ProbeTracker, plan_container_checks, plan_pre_stop_hook
+from runtime.tasks.restart_grace import RestartGrace, has_docker_style_check
+from runtime.tasks.restarts import STEADY_AFTER_S, RestartTracker
 
 _ALIVE = ("running", "paused", "restarting")
 
@@ -88,7 +88,7 @@ class TaskLifecycle:
         self.operations = 0
         self._reported = self.status
         # Why the pending start is waiting. A different message in `status` means that the wait is over.
-        self._awaited: Progressed | None = None
+        self._awaited: OperationProgressed | None = None
         self._task: Task | None = None
         # Like `_task`, but kept after the cluster has dropped the task.
         self._last_task: Task | None = None
@@ -96,8 +96,8 @@ class TaskLifecycle:
         self._service_checks: Mapping[str, ServiceCheck] = {}
         self._has_mirrors = False
         self._must_complete = False
-        self._restarts: Restarts | None = None
-        self._permitted = Permitted(start=False, remove=False)
+        self._restarts: RestartTracker | None = None
+        self._permitted = AllowedActions(start=False, remove=False)
         # Whether the engine's containers have been listed. Only then does `container` being None mean that there is
         # none.
         self._listed = False
@@ -108,18 +108,18 @@ class TaskLifecycle:
         self._image_ready = False
         self._operation: Operation | None = None
         self._cancelling = False
-        self._probes = Probing()
+        self._probes = ProbeTracker()
         # The cached checks, with the container state and spec that they were derived from.
         self._checks: tuple[ContainerState, AppSpec, Checks | None] | None = None
         # The results of the container's checks, and the messages of its services' checks.
         self._verdict = Verdict(Health.UNKNOWN)
         self._service_messages: dict[str, str] = {}
-        self._observations = Observations()
+        self._observations = HealthObservations()
         self._grace = RestartGrace()
         self._removed_reported = False
         # Whether the task had failed or was not serving when it was removed. If so, the end of its log is retained.
         self._has_failed = False
-        self._pauses = Pauses()
+        self._pauses = TaskDelays()
         self._effects: list[Effect] = []
 
     @property
@@ -150,11 +150,13 @@ class TaskLifecycle:
         """Apply one input, and return the effects to perform, in order. `now_s` may come from any monotonic clock."""
         self._effects = []
         self._apply(item, now_s)
-        self._advance(now_s)
+        self._plan_next_step(now_s)
         if self.status != self._reported and self._task is not None and self._permitted.start:
             self._reported = self.status
             waits = self._awaited is not None and self._awaited.message == self.status.message
-            self._effects.append(Report(self.status, self._awaited.waits_for if self._awaited and waits else None))
+            self._effects.append(
+                ReportStatus(self.status, self._awaited.waits_for if self._awaited and waits else None)
+            )
         return self._effects
 
     def salvage(self, message: str) -> list[Effect]:
@@ -167,20 +169,20 @@ class TaskLifecycle:
         self._set_message(message)
         if self.status != self._reported and self._task is not None and self._permitted.start:
             self._reported = self.status
-            effects.append(Report(self.status, None))
+            effects.append(ReportStatus(self.status, None))
         return effects
 
     # -- knowledge
 
     def _apply(self, item: Input, now_s: float) -> None:
         match item:
-            case Desired():
-                self._assign(item)
+            case TaskAssigned():
+                self._on_task_assigned(item)
             case Unassigned():
                 if self.wanted:
                     self._pauses.until_s = now_s
                 self._task = None
-            case Permitted():
+            case AllowedActions():
                 self._permitted = item
             case EngineUnreachable(reason):
                 self._engine_away = True
@@ -200,32 +202,40 @@ class TaskLifecycle:
                 if not is_closed:
                     self._pauses.retry_now()
             case ProcessExited():
-                if self.wanted and self._resumes and self.status.state is TaskState.RUNNING:
-                    self._interrupt()
+                if self.wanted and self._resumes_after_interruption and self.status.state is TaskState.RUNNING:
+                    self._mark_interrupted()
             case ContainerListed(container):
                 if self._operation is None:
                     self.container, self._listed, self._stale = container, True, False
             case ContainerEvent():
                 self._on_event(item)
             case Succeeded() if self._is_outstanding(item.number):
-                self._succeeded(item)
+                self._on_operation_succeeded(item)
             case Failed() if self._is_outstanding(item.number):
-                self._failed(item, now_s)
+                self._on_operation_failed(item, now_s)
             case Cancelled() if self._is_outstanding(item.number):
                 self._operation = None
-            case Progressed() if self._is_outstanding(item.number) and self.status.state < TaskState.RUNNING:
+            case OperationProgressed() if self._is_outstanding(item.number) and self.status.state < TaskState.RUNNING:
                 self._awaited = item if item.waits_for is not None else None
                 self._set_message(item.message, item.findings)
-            case Probed() if item.restart_count == self.status.restart_count:
+            case HealthProbed() if item.restart_count == self.status.restart_count:
                 if self.status.state is TaskState.RUNNING:
-                    self._probed(item, now_s)
+                    self._on_health_probed(item, now_s)
             case PortsProbed() if item.restart_count == self.status.restart_count:
                 self._observations.on_ports_probed(Verdict(item.health, item.message, item.findings))
                 if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
-                    self._update(health=self._combine(now_s).health)
+                    self._update_status(health=self._compute_health(now_s).health)
             case ListenersChecked(result):
                 self.status = self._observations.on_listeners_checked(self.status, result)
-            case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | TimerFired():
+            case (
+                Succeeded()
+                | Failed()
+                | Cancelled()
+                | OperationProgressed()
+                | HealthProbed()
+                | PortsProbed()
+                | TimerFired()
+            ):
                 pass
             case _:
                 assert_never(item)
@@ -233,7 +243,7 @@ class TaskLifecycle:
     def _is_outstanding(self, number: int) -> bool:
         return self._operation is not None and self._operation.number == number
 
-    def _assign(self, desired: Desired) -> None:
+    def _on_task_assigned(self, desired: TaskAssigned) -> None:
         task = desired.task
         # Start from the status that an earlier daemon reported; the engine shows what has changed since. That status
         # can arrive late: the local state replays old statuses until it has caught up, and a report that was in flight
@@ -245,36 +255,36 @@ class TaskLifecycle:
             self._pauses.until_s = 0.0
             if task.wanted:
                 # A rollback has reinstated the replica whose files were being transferred.
-                self._pauses, self._has_failed, self._removed_reported = Pauses(), False, False
+                self._pauses, self._has_failed, self._removed_reported = TaskDelays(), False, False
         if not (task.wanted or task.run):
-            self._has_failed = self._has_failed or task.failing or task_status.does_not_serve(task.status)
+            self._has_failed = self._has_failed or task.failing or task_status.is_running_not_serving(task.status)
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks
         self._last_task, self._has_mirrors = task, desired.has_mirrors
         self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
         self._observations.reports_listening, self._must_complete = desired.reports_listening, desired.must_complete
         self._observations.expected = desired.expected_ports
         if self._restarts is None:
-            self._restarts = Restarts(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)
+            self._restarts = RestartTracker(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)
 
-    def _probed(self, verdict: Probed, now_s: float) -> None:
+    def _on_health_probed(self, verdict: HealthProbed, now_s: float) -> None:
         served = self.status.serves
         if verdict.service is not None:
             # The app's own service, "", needs no name.
             parts = (verdict.service, verdict.message) if verdict.message else ()
             self._service_messages[verdict.service] = ": ".join(filter(None, parts))
             results = {**self.status.health_by_service, verdict.service: verdict.health}
-            self._update(service_health=task_status.pack_service_health(results))
+            self._update_status(service_health=task_status.pack_service_health(results))
             return
         self._verdict = Verdict(verdict.health, verdict.message, verdict.findings)
         spec = self._spec
         if spec is not None and self.container is not None and self._restarts_enabled and not self._is_migration:
             self._verdict = self._grace.annotate(self._verdict, spec, self.container)
-        self._update(health=self._combine(now_s).health)
+        self._update_status(health=self._compute_health(now_s).health)
         if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
             # The container can still serve requests, so first let the replica leave its service's endpoints.
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + spec.drain_timeout_s)))
 
-    def _combine(self, now_s: float) -> Verdict:
+    def _compute_health(self, now_s: float) -> Verdict:
         """Return the running container's health, combining its checks with the other observations."""
         if self._checks is None:
             return self._verdict
@@ -293,11 +303,11 @@ class TaskLifecycle:
         elif event.action in ("die", "destroy", "pause", "unpause"):
             self._stale = True
 
-    def _succeeded(self, item: Succeeded) -> None:
+    def _on_operation_succeeded(self, item: Succeeded) -> None:
         operation, self._operation = self._operation, None
         if isinstance(operation, EnsureImage):
             self._image_ready = True
-            self._update(image_id=item.image_id, image_architecture="")
+            self._update_status(image_id=item.image_id, image_architecture="")
         elif isinstance(operation, Stop) and self.container is not None:
             self.container = replace(self.container, status="exited")
             # If the container will be restarted, its exit code is needed.
@@ -305,7 +315,7 @@ class TaskLifecycle:
         else:
             self.container = item.container
 
-    def _failed(self, item: Failed, now_s: float) -> None:
+    def _on_operation_failed(self, item: Failed, now_s: float) -> None:
         operation, self._operation = self._operation, None
         if item.container_gone:
             self.container = None
@@ -319,29 +329,29 @@ class TaskLifecycle:
             self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
             return
         self._end_run(TaskState.FAILED, item.message, item.findings)
-        self._update(image_architecture=item.image_architecture)
+        self._update_status(image_architecture=item.image_architecture)
         if item.unready or isinstance(operation, EnsureImage):
             # As after a failed pull, nothing has run yet, so the restart policy does not matter.
             self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
         elif item.final:
-            self._update(final=True)
+            self._update_status(final=True)
         else:
             self._schedule_restart(now_s, failed=True)
 
     def _schedule_restart(self, now_s: float, *, failed: bool, ran_s: float = 0.0) -> None:
         """After the container has ended, schedule its restart, or mark the status as final."""
         assert self._restarts is not None
-        reason = self._restarts.final_message(failed=failed, restart_count=self.status.restart_count, now_s=now_s)
+        reason = self._restarts.explain_no_restart(failed=failed, restart_count=self.status.restart_count, now_s=now_s)
         if reason is None:
             pause_s = self._restarts.pause_s(ran_s=ran_s, now_s=now_s)
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + pause_s)))
         else:
             self._set_message("; ".join(filter(None, (self.status.message, reason))), self.status.list_findings())
-            self._update(final=True)
+            self._update_status(final=True)
 
     # -- decisions
 
-    def _advance(self, now_s: float) -> None:
+    def _plan_next_step(self, now_s: float) -> None:
         if self._operation is not None:
             if isinstance(self._operation, EnsureImage) and not self.wanted and not self._cancelling:
                 self._cancelling = True
@@ -350,13 +360,13 @@ class TaskLifecycle:
             if self._stale and self.container is not None:
                 if self._pauses.over(now_s):
                     self._stale = False
-                    self._begin(Inspect(self._next_number(), self.container.engine_id))
+                    self._begin(Inspect(self._next_operation_number(), self.container.engine_id))
             elif self.wanted:
-                self._advance_desired(now_s)
+                self._step_toward_running(now_s)
             else:
-                self._advance_undesired(now_s)
+                self._step_toward_removal(now_s)
 
-    def _advance_desired(self, now_s: float) -> None:
+    def _step_toward_running(self, now_s: float) -> None:
         container, state = self.container, self.status.state
         # A local state that has not caught up can contain old tasks, whose containers were removed with their apps.
         if (self._runs_once and state.terminal) or (container is None and not self._permitted.start):
@@ -365,14 +375,19 @@ class TaskLifecycle:
             self._on_running(container, now_s)
             if self._may_start and self._must_stop and self._pauses.over(now_s):
                 self._stop(container)
-        elif container is not None and container.interrupted and state is TaskState.RUNNING and self._resumes:
-            self._interrupt()
+        elif (
+            container is not None
+            and container.interrupted
+            and state is TaskState.RUNNING
+            and self._resumes_after_interruption
+        ):
+            self._mark_interrupted()
             if self._may_start and self._pauses.over(now_s):
                 self._start(container)
         elif state is TaskState.RUNNING or task_status.is_unseen_exit(self.status, container, once=self._runs_once):
-            self._exited(container, now_s)
+            self._on_container_exited(container, now_s)
         elif self._may_start and self._pauses.over(now_s) and not self.status.final:
-            self._bring_up(container)
+            self._pull_create_or_start(container)
 
     @property
     def _restarts_enabled(self) -> bool:
@@ -380,7 +395,7 @@ class TaskLifecycle:
         return self._restarts is not None and self._restarts.enabled()
 
     @property
-    def _resumes(self) -> bool:
+    def _resumes_after_interruption(self) -> bool:
         """Whether a container that stopped with its engine or machine is started again as part of the same run.
 
         The restart policy covers only programs that exit on their own. Regardless of the policy, a replica would be
@@ -388,7 +403,7 @@ class TaskLifecycle:
         """
         return self._task is not None and not self._runs_once
 
-    def _interrupt(self) -> None:
+    def _mark_interrupted(self) -> None:
         self._stop_probes()
         self.status = task_status.interrupted(self.status)
 
@@ -407,7 +422,7 @@ class TaskLifecycle:
 
         Its health check is ignored, because a migration often inherits the check that its image defines for the server.
         """
-        return self._must_complete and self._spec is not None and is_docker_style(self._spec)
+        return self._must_complete and self._spec is not None and has_docker_style_check(self._spec)
 
     @property
     def _failed_post_start(self) -> bool:
@@ -415,9 +430,9 @@ class TaskLifecycle:
 
     def _start(self, container: ContainerState) -> None:
         assert self._spec is not None
-        self._begin(Start(self._next_number(), container.engine_id, self.task_id, self._spec))
+        self._begin(Start(self._next_operation_number(), container.engine_id, self.task_id, self._spec))
 
-    def _bring_up(self, container: ContainerState | None) -> None:
+    def _pull_create_or_start(self, container: ContainerState | None) -> None:
         assert self._task is not None
         assert self._spec is not None
         if container is None and not self._image_ready:
@@ -425,42 +440,42 @@ class TaskLifecycle:
             if self.status.state < TaskState.PREPARING:
                 self.status = task_status.entered(self.status, TaskState.PREPARING)
             spec = self._spec
-            self._begin(EnsureImage(self._next_number(), spec.pinned_image, spec.pull_policy, spec.namespace))
+            self._begin(EnsureImage(self._next_operation_number(), spec.pinned_image, spec.pull_policy, spec.namespace))
             return
         self.status = task_status.entered(self.status, TaskState.STARTING)
         if container is None:
-            self._begin(Create(self._next_number(), self._task, self._spec))
+            self._begin(Create(self._next_operation_number(), self._task, self._spec))
         elif container.status == "dead":
-            self._begin(Remove(self._next_number(), container.engine_id))
+            self._begin(Remove(self._next_operation_number(), container.engine_id))
         else:
-            self._update(engine_id=container.engine_id)
+            self._update_status(engine_id=container.engine_id)
             self._start(container)
 
     def _on_running(self, container: ContainerState, now_s: float) -> None:
         assert self._spec is not None
         if self._checks is None or self._checks[0] is not container or self._checks[1] is not self._spec:
-            self._checks = container, self._spec, checks_of(self._spec, container)
+            self._checks = container, self._spec, plan_container_checks(self._spec, container)
         checks = self._checks[2]
         if task_status.is_new_start(self.status, container):
-            self._verdict, self._service_messages, self._grace = first_verdict(checks), {}, RestartGrace()
+            self._verdict, self._service_messages, self._grace = make_initial_verdict(checks), {}, RestartGrace()
             service_health = dict.fromkeys(self._service_checks, Health.STARTING)
             self.status = task_status.started(self.status, container, self._verdict.health, service_health)
             self._effects += self._observations.on_start(self.status.unexpected_restarts, now_s)
         elif self._service_checks.keys() != (known := self.status.health_by_service).keys():
             # A service check was added or removed. The task serves until a new check finds it unhealthy.
             results = {name: known.get(name, Health.HEALTHY) for name in self._service_checks}
-            self._update(service_health=task_status.pack_service_health(results))
+            self._update_status(service_health=task_status.pack_service_health(results))
         run = self.status.restart_count
         self._effects += self._observations.follow(self._verdict, checks, container, run)
-        self._effects += self._observations.follow_listeners(self.status, self._spec, checks, container)
-        verdict = self._combine(now_s)
+        self._effects += self._observations.plan_listener_check(self.status, self._spec, checks, container)
+        verdict = self._compute_health(now_s)
         if self._restarts_enabled:
             self._effects += self._grace.update(self._verdict, self._spec, container, now_s)
         message = verdict.message
         if self._service_checks and not message:
             message = next(filter(None, map(self._service_messages.get, self._service_checks)), "")
         self._set_message(message, verdict.findings)
-        self._update(
+        self._update_status(
             health=verdict.health,
             engine_id=container.engine_id,
             ip_address=container.address,
@@ -468,9 +483,9 @@ class TaskLifecycle:
             port_map=dict(container.port_map),
         )
         self._effects += self._probes.follow(checks, run, verdict if checks is None else self._verdict)
-        self._effects += self._probes.follow_services(self._service_checks, container, self._spec, self.status)
+        self._effects += self._probes.sync_service_probes(self._service_checks, container, self._spec, self.status)
 
-    def _exited(self, container: ContainerState | None, now_s: float) -> None:
+    def _on_container_exited(self, container: ContainerState | None, now_s: float) -> None:
         if container is None:
             self._end_run(TaskState.FAILED, "the container was removed outside of hivemind")
             self._schedule_restart(now_s, failed=True)
@@ -478,7 +493,7 @@ class TaskLifecycle:
         unhealthy = self._must_stop
         failed = unhealthy or container.exit_code != 0 or bool(container.error) or container.interrupted
         is_limited = self._spec is not None and self._spec.resources.memory_limit is not None
-        message = self.status.message if unhealthy else exit_message(container, has_memory_limit=is_limited)
+        message = self.status.message if unhealthy else describe_exit(container, has_memory_limit=is_limited)
         if unhealthy and not self._failed_post_start:
             message = f"unhealthy: {message}"
         is_crash = failed and not unhealthy and not container.interrupted
@@ -486,20 +501,22 @@ class TaskLifecycle:
         self._end_run(TaskState.FAILED if failed else TaskState.COMPLETED, message)
         # The container may have exited before the agent saw it run, so its status can lack a start time.
         started_at_s = container.started_at_s or self.status.started_at_s
-        self._update(exit_code=container.exit_code, started_at_s=started_at_s, finished_at_s=container.finished_at_s)
+        self._update_status(
+            exit_code=container.exit_code, started_at_s=started_at_s, finished_at_s=container.finished_at_s
+        )
         self._schedule_restart(now_s, failed=failed, ran_s=0.0 if unhealthy else ran_s(container))
         # Supervisors such as s6 exit with 0 when their program fails to start, so the exit code alone is no proof.
-        has_worked = ran_s(container) >= STEADY_AFTER_S and self._combine(now_s).health.serves
+        has_worked = ran_s(container) >= STEADY_AFTER_S and self._compute_health(now_s).health.serves
         if has_worked and not failed and not self.status.final:
-            self._update(excused_restarts=self.status.restart_count + 1)
+            self._update_status(excused_restarts=self.status.restart_count + 1)
 
-    def _advance_undesired(self, now_s: float) -> None:
+    def _step_toward_removal(self, now_s: float) -> None:
         if not self._permitted.remove:
             return
         container = self.container
         keep_stopped = self._task is not None and self._task.desired_state is DesiredState.STOPPED
         if keep_stopped and (container is None or container.status not in _ALIVE):
-            self._wind_down(TaskState.STOPPED)
+            self._enter_stop_state(TaskState.STOPPED)
         elif container is None:
             self._stop_probes()
             if self._task is None:
@@ -507,17 +524,19 @@ class TaskLifecycle:
             elif not self._removed_reported:
                 self._removed_reported = True
                 self._effects.append(ReportRemoved())
-        elif self._pauses.over(now_s) and (container.status not in _ALIVE or self._drained(now_s)):
+        elif self._pauses.over(now_s) and (container.status not in _ALIVE or self._has_drained(now_s)):
             if container.status in _ALIVE:
-                self._wind_down(TaskState.STOPPING)
+                self._enter_stop_state(TaskState.STOPPING)
                 self._stop(container)
             else:
-                self._wind_down(TaskState.STOPPED)
+                self._enter_stop_state(TaskState.STOPPED)
                 failed = self.task_id if self._has_failed else ""
-                self._begin(Remove(self._next_number(), container.engine_id, failed, self._former))
+                self._begin(
+                    Remove(self._next_operation_number(), container.engine_id, failed, self._log_retention_metadata)
+                )
 
     @property
-    def _former(self) -> FormerContainer | None:
+    def _log_retention_metadata(self) -> FormerContainer | None:
         """The task metadata under which the container's log is retained after removal.
 
         If the cluster dropped the task before this daemon started, the metadata comes from the container's labels.
@@ -525,9 +544,9 @@ class TaskLifecycle:
         if self._last_task is not None and self._spec is not None:
             task = replace(self._last_task, id=self.task_id, status=self.status)
             return FormerContainer(task=task, namespace=self._spec.namespace)
-        return None if self.container is None else former_container(self.task_id, self.container)
+        return None if self.container is None else identify_former_container(self.task_id, self.container)
 
-    def _drained(self, now_s: float) -> bool:
+    def _has_drained(self, now_s: float) -> bool:
         """Return whether the drain timeout has passed since the task left its service's endpoints.
 
         Until then the container keeps running, so that requests in flight can complete. This also applies to a task
@@ -544,7 +563,7 @@ class TaskLifecycle:
 
     # -- steps
 
-    def _next_number(self) -> int:
+    def _next_operation_number(self) -> int:
         self.operations += 1
         return self.operations
 
@@ -558,18 +577,18 @@ class TaskLifecycle:
         grace_s = pre_stop = None
         if self._spec is not None:
             grace_s = self._spec.stop_grace_period_s
-            pre_stop = pre_stop_of(self._spec, container)
-        self._begin(Stop(self._next_number(), container.engine_id, grace_s, pre_stop))
+            pre_stop = plan_pre_stop_hook(self._spec, container)
+        self._begin(Stop(self._next_operation_number(), container.engine_id, grace_s, pre_stop))
 
-    def _update(self, **changes: Any) -> None:
+    def _update_status(self, **changes: Any) -> None:
         self.status = replace(self.status, **changes)
 
     def _set_message(self, message: str, findings: Findings = ()) -> None:
         self.status = task_status.explain(self.status, message, findings)
 
-    def _wind_down(self, state: TaskState) -> None:
+    def _enter_stop_state(self, state: TaskState) -> None:
         self._stop_probes()
-        self.status = task_status.wound_down(self.status, state)
+        self.status = task_status.enter_stop_state(self.status, state)
 
     def _end_run(self, state: TaskState, message: str, findings: Findings = ()) -> None:
         self._stop_probes()

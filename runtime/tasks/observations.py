@@ -10,10 +10,10 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.queries.apps.awaited_ports import AwaitedPorts
 from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import Verdict, adopt_verdict
-from runtime.health.inferred_ports import Listening, plan_wait
+from runtime.health.aggregation import Verdict, restore_verdict_from_status
+from runtime.health.inferred_ports import ListenerPollResult, plan_port_wait
 from runtime.health.plan import Checks
-from runtime.health.port_verdict import LISTENS, PortTarget, await_first_probe
+from runtime.health.port_verdict import PORTS_OPEN_VERDICT, PortTarget, make_unprobed_verdict
 from runtime.tasks.container_spec import read_image_ports
 from runtime.tasks.effects import Effect, RetryAt, StartListenerCheck, StartPortCheck, StopPortCheck
 from runtime.tasks.restarts import STEADY_AFTER_S
@@ -29,7 +29,7 @@ FENCED = Verdict(
 )
 
 
-class Observations:
+class HealthObservations:
     """Tracks whether one task listens on its required ports, and whether its container is in a crash loop.
 
     Attributes:
@@ -66,7 +66,7 @@ class Observations:
         runs = status.state is TaskState.RUNNING
         is_closed = runs and status.find(*ABOUT_PORTS) is not None
         reported = Verdict(status.health, status.message, status.list_findings())
-        ports = reported if is_closed else LISTENS if status.health.serves else None
+        ports = reported if is_closed else PORTS_OPEN_VERDICT if status.health.serves else None
         if ports != self._ports:
             # Restart the probes, because they may have finished with a different result.
             self._ports, self._probed = ports, None
@@ -77,7 +77,7 @@ class Observations:
         is_doubted = runs and status.find(FindingKind.CRASH_LOOP, FindingKind.FENCED) is not None
         if is_closed or status.health is Health.NONE or is_doubted:
             return Verdict(Health.HEALTHY)
-        return adopt_verdict(status)
+        return restore_verdict_from_status(status)
 
     def on_exit(self, reason: str, *, ran_s: float, is_crash: bool) -> None:
         self._crash = (reason, ran_s) if is_crash and ran_s < _MAX_CRASH_RUN_S else None
@@ -106,7 +106,7 @@ class Observations:
     def on_probes_stopped(self) -> None:
         self._probed, self._checks_listeners = None, None
 
-    def on_listeners_checked(self, status: TaskStatus, result: Listening) -> TaskStatus:
+    def on_listeners_checked(self, status: TaskStatus, result: ListenerPollResult) -> TaskStatus:
         """Return `status` updated with a listener check's result.
 
         A replica that has ever listened counts as a server.
@@ -122,7 +122,7 @@ class Observations:
             ports=status.ports if self.expected is None else result.ports,
         )
 
-    def follow_listeners(
+    def plan_listener_check(
         self, status: TaskStatus, spec: AppSpec, checks: Checks | None, container: ContainerState
     ) -> list[Effect]:
         """Return the effects that start monitoring this run's listening ports, if the cluster needs them.
@@ -135,10 +135,10 @@ class Observations:
             return []
         if expected is not None and not (self._has_waited or self._needs_no_port):
             is_disabled = spec.health_check is not None and spec.health_check.disable
-            wait = plan_wait(
+            wait = plan_port_wait(
                 expected,
                 read_image_ports(container.labels),
-                has_check=is_disabled or _has_check(checks),
+                has_check=is_disabled or _has_any_check(checks),
                 has_awaited=self.awaited is not None,
             )
         self._has_waited, self._inferred = wait is None, None if wait is None else wait.describe()
@@ -149,13 +149,13 @@ class Observations:
 
     def follow(self, own: Verdict, checks: Checks | None, container: ContainerState, run: int) -> list[Effect]:
         """Return the effects that start or stop probing the required ports. Probing starts once the checks pass."""
-        target = self._find_target(checks, container)
+        target = self._find_ports_to_probe(checks, container)
         if target == self._probed or (target is not None and not own.health.serves):
             return []
         serves = self._evaluate_ports(target).health.serves
         if self._probed is not None:
             # The last verdict is about other ports.
-            self._ports = LISTENS if serves or target is None else None
+            self._ports = PORTS_OPEN_VERDICT if serves or target is None else None
         self._probed = target
         return [StopPortCheck() if target is None else StartPortCheck(run, target, container, serves)]
 
@@ -163,7 +163,7 @@ class Observations:
         """Return the health to report to the cluster. `own` is the result of the container's own checks."""
         if not self.is_enabled or not own.health.serves:
             return own
-        ports = self._evaluate_ports(self._find_target(checks, container))
+        ports = self._evaluate_ports(self._find_ports_to_probe(checks, container))
         if self._inferred is not None and ports.health.serves:
             ports = self._inferred
         if self.is_fenced and ports.health.serves:
@@ -173,32 +173,34 @@ class Observations:
             # A wait for a port takes precedence, because a daemon that adopts the container must see it in the status.
             looping = Verdict(Health.DEGRADED, self._loop_message, (TaskFinding(FindingKind.CRASH_LOOP),))
             return looping if ports.health.serves else ports
-        if ports != LISTENS:
+        if ports != PORTS_OPEN_VERDICT:
             return ports
-        return own if _is_checked(checks) else Verdict(Health.NONE)
+        return own if _has_continuous_check(checks) else Verdict(Health.NONE)
 
     def _evaluate_ports(self, target: PortTarget | None) -> Verdict:
         if target is None:
-            return LISTENS
-        return self._ports or (await_first_probe(target.ports) if target.ports.holds_traffic else LISTENS)
+            return PORTS_OPEN_VERDICT
+        return self._ports or (
+            make_unprobed_verdict(target.ports) if target.ports.holds_traffic else PORTS_OPEN_VERDICT
+        )
 
-    def _find_target(self, checks: Checks | None, container: ContainerState) -> PortTarget | None:
+    def _find_ports_to_probe(self, checks: Checks | None, container: ContainerState) -> PortTarget | None:
         """Return the ports to probe, or None.
 
         If the container has a health check, its published ports are not probed. A port that the reverse proxy routes to
         is always probed.
         """
         awaited = self.awaited
-        if awaited is None or container.address is None or (_has_check(checks) and not awaited.is_routed):
+        if awaited is None or container.address is None or (_has_any_check(checks) and not awaited.is_routed):
             return None
         return PortTarget(awaited, container.address, container.port_map)
 
 
-def _has_check(checks: Checks | None) -> bool:
+def _has_any_check(checks: Checks | None) -> bool:
     """Return whether a health, readiness or startup check decides when the container is ready."""
-    return _is_checked(checks) or (checks is not None and checks.startup is not None)
+    return _has_continuous_check(checks) or (checks is not None and checks.startup is not None)
 
 
-def _is_checked(checks: Checks | None) -> bool:
+def _has_continuous_check(checks: Checks | None) -> bool:
     """Return whether the container has a health or readiness check, which run for its whole lifetime."""
     return checks is not None and (checks.health is not None or checks.readiness is not None)

@@ -18,7 +18,7 @@ from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataDelivery, DataUnavailable
 from runtime.data_mounts.plan import NOTHING_DELIVERED, DeliveredData
-from runtime.databases.versions import check_major
+from runtime.databases.versions import check_major_version
 from runtime.engine.base import ContainerSpec, ContainerState, Engine, PullProgress
 from runtime.engine.errors import (
     ContainerNotFound,
@@ -30,11 +30,11 @@ from runtime.engine.errors import (
 )
 from runtime.logs.retained_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 from runtime.tasks.effects import Create, EnsureImage, Inspect, Operation, Remove, Start, Stop
 from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
-from runtime.tasks.inputs import Failed, Progressed, Succeeded
+from runtime.tasks.inputs import Failed, OperationProgressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
 from runtime.volumes.copying.update_snapshots import SnapshotTaker
 from runtime.volumes.layers.transfers import DataTransfers
@@ -119,7 +119,9 @@ class Operations:
         self._starts = trio.CapacityLimiter(config.parallel_starts)
         self._stops = trio.CapacityLimiter(config.parallel_stops)
 
-    async def perform(self, operation: Operation, progressed: Callable[[Progressed], None]) -> Succeeded | Failed:
+    async def perform(
+        self, operation: Operation, progressed: Callable[[OperationProgressed], None]
+    ) -> Succeeded | Failed:
         number = operation.number
         try:
             if isinstance(operation, EnsureImage):
@@ -127,12 +129,12 @@ class Operations:
             if isinstance(operation, Create):
                 operation = await self._claim_volumes(operation, progressed)
             elif isinstance(operation, Start):
-                await self._admit(labels.replica_of(operation.task_id))
-                operation = replace(operation, spec=self._as_created(operation))
+                await self._admit(labels.get_parent_task_id(operation.task_id))
+                operation = replace(operation, spec=self._drop_unmounted_volumes(operation))
             elif isinstance(operation, Remove) and operation.former is not None:
                 # Outside the concurrency limit, because the copy may take a long time.
-                await self._transfers.before_removal(operation.former.task.id, operation.engine_id)
-            async with self._fence(operation):
+                await self._transfers.copy_before_removal(operation.former.task.id, operation.engine_id)
+            async with self._hold_fence_for_start(operation):
                 with self._volumes.uses.starting(_mounted(operation)):
                     async with self._limit(operation):
                         container = await self._execute(operation)
@@ -164,7 +166,7 @@ class Operations:
         """Record that nothing of the task is left on this node except its scratch directories."""
         self._scratch.ended(task_id)
 
-    def _fence(self, operation: Operation) -> AbstractAsyncContextManager[object]:
+    def _hold_fence_for_start(self, operation: Operation) -> AbstractAsyncContextManager[object]:
         if not isinstance(operation, Start):
             return nullcontext()
         spec = operation.spec.replica if isinstance(operation.spec, SideSpec) else operation.spec
@@ -177,7 +179,7 @@ class Operations:
         return self._stops if isinstance(operation, Stop | Remove) else self._starts
 
     async def _ensure_image(
-        self, operation: EnsureImage, progressed: Callable[[Progressed], None]
+        self, operation: EnsureImage, progressed: Callable[[OperationProgressed], None]
     ) -> Succeeded | Failed:
         request = ImageRequest(operation.image, operation.namespace, operation.pull_policy)
         last = ""
@@ -185,17 +187,17 @@ class Operations:
         def report(progress: PullProgress) -> None:
             # Each new message becomes a Raft log entry, so progress is reported in steps of 10 %.
             nonlocal last
-            message = _pull_message(operation.image, progress)
+            message = _describe_pull_progress(operation.image, progress)
             if message != last:
                 last = message
-                progressed(Progressed(operation.number, message))
+                progressed(OperationProgressed(operation.number, message))
 
         image = await self._images.ensure(request, report)
         if self._facts is not None and not self._facts.runs(image.architecture):
             raise ForeignImage(operation.image, image.architecture, self._facts.architecture)
         return Succeeded(operation.number, image_id=image.image_id)
 
-    async def _claim_volumes(self, operation: Create, progressed: Callable[[Progressed], None]) -> Create:
+    async def _claim_volumes(self, operation: Create, progressed: Callable[[OperationProgressed], None]) -> Create:
         """Claim the container's anonymous volumes, wait for their data, and return the operation with them added."""
         spec, task_id = operation.spec, operation.task.id
         # A container that is created again after a restart of the daemon has had no EnsureImage.
@@ -204,27 +206,27 @@ class Operations:
             lambda _: None,
         )
         await self._anonymous.claim(task_id, image.volumes)
-        spec = self._with_claimed(task_id, spec)
+        spec = self._add_claimed_volumes(task_id, spec)
         for source in (self._anonymous, self._transfers):
             await source.wait_for_data(
-                labels.replica_of(task_id),
+                labels.get_parent_task_id(task_id),
                 [mount.name for mount in spec.volumes],
-                lambda message, wait: progressed(Progressed(operation.number, message, wait)),
+                lambda message, wait: progressed(OperationProgressed(operation.number, message, wait)),
             )
         return replace(operation, spec=spec)
 
-    def _with_claimed(self, task_id: str, spec: AppSpec) -> AppSpec:
+    def _add_claimed_volumes(self, task_id: str, spec: AppSpec) -> AppSpec:
         """Return the container's spec with its claimed anonymous volumes added."""
         mounts, name = self._anonymous.claimed(task_id), labels.side_container_name(task_id)
         return _apply_to_spec(spec, lambda container: mounted(container, name, mounts)) if mounts else spec
 
-    def _as_created(self, operation: Start) -> AppSpec:
+    def _drop_unmounted_volumes(self, operation: Start) -> AppSpec:
         """Return the spec with only the volumes that the existing container mounts.
 
         An anonymous volume that still waits for this container's data is mounted only by the containers that replace
         it.
         """
-        spec = self._with_claimed(operation.task_id, operation.spec)
+        spec = self._add_claimed_volumes(operation.task_id, operation.spec)
         own = [mount for mount in spec.volumes if not self._anonymous.awaits_data(mount.name)]
         return spec if own == spec.volumes else _apply_to_spec(spec, lambda container: replace(container, volumes=own))
 
@@ -235,7 +237,7 @@ class Operations:
         # The state that is recorded when a container is created lacks the volumes that the engine added, so inspect it.
         if known is None or known.engine_id != engine_id or known.started_at_s is None:
             known = await self._engine.inspect(engine_id)
-        with_volumes = await self._anonymous.before_removal(known)
+        with_volumes = await self._anonymous.copy_before_removal(known)
         if self._kept_logs is not None and (operation.failed or former is not None):
             await self._kept_logs.keep(self._engine, engine_id, former, failed=operation.failed)
         await self._engine.remove(engine_id, force=True, volumes=with_volumes)
@@ -246,10 +248,10 @@ class Operations:
                 return await self._create(operation)
             case Start(_, engine_id, task_id, spec):
                 settings = spec.container if isinstance(spec, SideSpec) else spec
-                await self._deliver(labels.replica_of(task_id), settings)
+                await self._deliver(labels.get_parent_task_id(task_id), settings)
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
                 await self._volumes.check(engine_id, settings.volumes)
-                await self._snapshots.take_due(labels.replica_of(task_id), settings.volumes)
+                await self._snapshots.take_due_snapshots(labels.get_parent_task_id(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
                     await chown_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
                     await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
@@ -273,9 +275,9 @@ class Operations:
 
     async def _create(self, operation: Create) -> ContainerState:
         spec, task = operation.spec, operation.task
-        task_id = labels.replica_of(task.id)
+        task_id = labels.get_parent_task_id(task.id)
         container, side = (spec.container, spec) if isinstance(spec, SideSpec) else (spec, None)
-        replica = Replica(
+        replica = ReplicaSettings(
             task=task if side is None else replace(task, id=task_id, run=side.run),
             spec=spec if side is None else side.replica,
             cluster_id=self._cluster_id,
@@ -292,9 +294,9 @@ class Operations:
         require_safe_mounts(self._engine, self._volumes, container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)
         if side is None and spec.database is not None and image is not None:
-            await check_major(spec, image, self._volumes)
+            await check_major_version(spec, image, self._volumes)
         data = await self._deliver(task_id, container)
-        wanted = data.added_to(container_spec(replica, container, image=image, joins=operation.network_of))
+        wanted = data.add_to_spec(container_spec(replica, container, image=image, joins=operation.network_of))
         own = {labels.TASK: task.id}
         if "address" in container.env_fields.values():
             own[labels.ADDRESS] = operation.address
@@ -302,9 +304,9 @@ class Operations:
         with self._images.lent_names.use(self._images.name_on_engine(wanted.image, spec.namespace)) as name:
             wanted = replace(wanted, image=name, labels={**wanted.labels, **own})
             await self._files.provide(container, task_id, image=name, fs_group=spec.fs_group, name=side_name)
-            return await self._create_once(wanted)
+            return await self._create_idempotently(wanted)
 
-    async def _create_once(self, wanted: ContainerSpec) -> ContainerState:
+    async def _create_idempotently(self, wanted: ContainerSpec) -> ContainerState:
         try:
             engine_id = await self._engine.create(wanted)
         except NameConflict:
@@ -313,7 +315,7 @@ class Operations:
             if not _same_task(wanted.labels, existing.labels):
                 raise
             return existing
-        return _created(engine_id, wanted, self._now_s())
+        return _make_created_state(engine_id, wanted, self._now_s())
 
 
 def _apply_to_spec(spec: AppSpec, change: Callable[[Any], Any]) -> AppSpec:
@@ -334,7 +336,7 @@ def _same_task(expected: Mapping[str, str], actual: Mapping[str, str]) -> bool:
     return all(expected[key] == actual.get(key) for key in (labels.CLUSTER, labels.NODE, labels.TASK))
 
 
-def _created(engine_id: str, spec: ContainerSpec, now_s: float) -> ContainerState:
+def _make_created_state(engine_id: str, spec: ContainerSpec, now_s: float) -> ContainerState:
     return ContainerState(
         engine_id=engine_id,
         name=spec.name,
@@ -347,7 +349,7 @@ def _created(engine_id: str, spec: ContainerSpec, now_s: float) -> ContainerStat
     )
 
 
-def _pull_message(image: str, progress: PullProgress) -> str:
+def _describe_pull_progress(image: str, progress: PullProgress) -> str:
     if progress.total_bytes <= 0:
         return f"pulling {image}"
     tenths = min(10, 10 * progress.current_bytes // progress.total_bytes)

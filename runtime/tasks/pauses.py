@@ -12,7 +12,7 @@ RETRY_FIRST_S = 0.1
 RETRY_LAST_S = 60.0
 
 
-class Pauses:
+class TaskDelays:
     """The retry, restart and drain timers of one task. `until_s` is when the next operation may start."""
 
     def __init__(self) -> None:

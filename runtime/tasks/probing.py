@@ -10,8 +10,16 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import Verdict, await_first_pass
-from runtime.health.plan import Action, Checks, ProbePlan, action, check_plan, image_check_plan, service_check_plan
+from runtime.health.aggregation import Verdict, defer_restart_until_first_pass
+from runtime.health.plan import (
+    Checks,
+    ProbePlan,
+    ResolvedAction,
+    action,
+    make_image_probe_plan,
+    make_probe_plan,
+    make_service_probe_plan,
+)
 from runtime.tasks.container_spec import image_check
 from runtime.tasks.effects import Effect, StartProbes, StopProbes, StopServiceProbes
 
@@ -19,20 +27,20 @@ POST_START_S = 30.0
 """The default timeout of a `post_start` hook."""
 
 
-def checks_of(spec: AppSpec, container: ContainerState) -> Checks | None:
+def plan_container_checks(spec: AppSpec, container: ContainerState) -> Checks | None:
     """Return the container's checks, or None. If the spec has no health check, the image's check is used."""
     port = spec.first_tcp_port
-    health = _health_plan(spec, container, port)
+    health = _plan_health_probe(spec, container, port)
     startup, readiness, post_start = spec.startup_check, spec.readiness_check, spec.post_start
     if health is not None and startup is None and has_data(spec, container):
-        health = await_first_pass(health)
+        health = defer_restart_until_first_pass(health)
     if startup is None and readiness is None and post_start is None:
         return None if health is None else Checks(health=health)
     return Checks(
         post_start=None if post_start is None else action(post_start, container, port, default_s=POST_START_S),
-        startup=None if startup is None else check_plan(startup, container, port),
+        startup=None if startup is None else make_probe_plan(startup, container, port),
         health=health,
-        readiness=None if readiness is None else check_plan(readiness, container, port),
+        readiness=None if readiness is None else make_probe_plan(readiness, container, port),
     )
 
 
@@ -41,20 +49,20 @@ def has_data(spec: AppSpec, container: ContainerState) -> bool:
     return bool(spec.written_volumes or container.writes)
 
 
-def _health_plan(spec: AppSpec, container: ContainerState, port: int | None) -> ProbePlan | None:
+def _plan_health_probe(spec: AppSpec, container: ContainerState, port: int | None) -> ProbePlan | None:
     if spec.health_check is not None:
-        return None if spec.health_check.disable else check_plan(spec.health_check, container, port)
+        return None if spec.health_check.disable else make_probe_plan(spec.health_check, container, port)
     check = image_check(container.labels)
-    return None if check is None else image_check_plan(check, container)
+    return None if check is None else make_image_probe_plan(check, container)
 
 
-def pre_stop_of(spec: AppSpec, container: ContainerState) -> Action | None:
+def plan_pre_stop_hook(spec: AppSpec, container: ContainerState) -> ResolvedAction | None:
     """Return the `pre_stop` hook, or None. Its timeout is capped at `stop_grace_period`."""
     if spec.pre_stop is None:
         return None
     grace_s = spec.stop_grace_period_s
     given = action(spec.pre_stop, container, spec.first_tcp_port, default_s=grace_s)
-    return Action(given.target, min(given.timeout_s, grace_s))
+    return ResolvedAction(given.target, min(given.timeout_s, grace_s))
 
 
 class _RunningChecks(Struct, frozen=True):
@@ -64,7 +72,7 @@ class _RunningChecks(Struct, frozen=True):
     checks: Checks | None
 
 
-class Probing:
+class ProbeTracker:
     """Tracks which probes are running for a task, so that its methods return effects only when something changes."""
 
     def __init__(self) -> None:
@@ -79,7 +87,7 @@ class Probing:
         self._own = own
         return [StartProbes(run, checks, since.health, message=since.message, findings=since.findings)]
 
-    def follow_services(
+    def sync_service_probes(
         self, checks: Mapping[str, ServiceCheck], container: ContainerState, spec: AppSpec, status: TaskStatus
     ) -> list[Effect]:
         if not (checks or self._services):
@@ -89,7 +97,9 @@ class Probing:
             del self._services[name]
             effects.append(StopServiceProbes(name))
         for name, check in checks.items():
-            service = _RunningChecks(status.restart_count, Checks(health=service_check_plan(check, spec, container)))
+            service = _RunningChecks(
+                status.restart_count, Checks(health=make_service_probe_plan(check, spec, container))
+            )
             if service != self._services.get(name):
                 self._services[name] = service
                 health = status.health_by_service.get(name, Health.STARTING)

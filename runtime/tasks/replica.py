@@ -23,9 +23,9 @@ from consensus.model.findings import FindingKind, TaskFinding
 from consensus.model.task import NETWORK_HOLDER, DesiredState, Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import adopt_verdict
-from runtime.tasks.inputs import Desired
-from runtime.tasks.side_specs import side_specs
+from runtime.health.aggregation import restore_verdict_from_status
+from runtime.tasks.inputs import TaskAssigned
+from runtime.tasks.side_specs import make_side_specs
 from runtime.volumes.mounting.uses import ALIVE
 
 MAIN = ""
@@ -54,7 +54,7 @@ Members = Mapping[str, ContainerLifecycle]
 """The lifecycles of a replica, by container name. The main container's key is `MAIN`."""
 
 
-class Network(Struct, frozen=True):
+class NetworkNamespace(Struct, frozen=True):
     """The network namespace of one run of the holder container."""
 
     engine_id: str
@@ -62,7 +62,7 @@ class Network(Struct, frozen=True):
     address: str
 
 
-_NO_NETWORK = Network("", 0.0, "")
+_NO_NETWORK = NetworkNamespace("", 0.0, "")
 
 
 class StartBlocker(Struct, frozen=True):
@@ -72,20 +72,20 @@ class StartBlocker(Struct, frozen=True):
     final: bool = False
 
 
-class RunAgain(Struct, frozen=True):
+class RerunInitContainer(Struct, frozen=True):
     """The init container `name` must run again, because the replica has a new network."""
 
     name: str
 
 
-class Halt(Struct, frozen=True):
+class StopForRestart(Struct, frozen=True):
     """The container `name` must be restarted, because its network is gone."""
 
     name: str
     engine_id: str
 
 
-class Replica:
+class ReplicaSequencer:
     """Tracks the start and stop order of one replica's containers.
 
     Attributes:
@@ -94,30 +94,30 @@ class Replica:
         network: the current network namespace. None before the holder has run.
     """
 
-    def __init__(self, desired: Desired) -> None:
+    def __init__(self, desired: TaskAssigned) -> None:
         self.desired = desired
-        self.specs = side_specs(desired.spec, desired.task.run)
-        self.network: Network | None = None
+        self.specs = make_side_specs(desired.spec, desired.task.run)
+        self.network: NetworkNamespace | None = None
         self._order = (*self.specs, MAIN)
         self._inits = frozenset(side.name for side in desired.spec.init_containers)
         # The network that each container was started in.
-        self._joined: dict[str, Network] = {}
+        self._joined: dict[str, NetworkNamespace] = {}
         # The containers that have started (or, for init containers, completed) in the current network.
         self._passed: set[str] = set()
 
-    def follow(self, desired: Desired) -> None:
+    def follow(self, desired: TaskAssigned) -> None:
         """Update the desired state. The new spec may have new versions of secrets, but has the same containers."""
         if desired.spec is not self.desired.spec and desired.spec != self.desired.spec:
-            self.specs = side_specs(desired.spec, desired.task.run)
+            self.specs = make_side_specs(desired.spec, desired.task.run)
         self.desired = desired
 
-    def id_of(self, name: str) -> str:
+    def get_lifecycle_id(self, name: str) -> str:
         """Return the lifecycle id of the named container."""
         task_id = self.desired.task.id
         return labels.side_container_id(task_id, name) if name else task_id
 
-    def desired_of(self, name: str, *, main_ended: bool) -> Desired:
-        """Return the `Desired` input for the lifecycle of a container other than the main one.
+    def make_side_assignment(self, name: str, *, main_ended: bool) -> TaskAssigned:
+        """Return the `TaskAssigned` input for the lifecycle of a container other than the main one.
 
         Once the main container has ended permanently, the others are stopped too, but not removed, so their logs
         remain.
@@ -126,57 +126,57 @@ class Replica:
         ends = DesiredState.STOPPED if main_ended else DesiredState.RUNNING
         task = replace(
             task,
-            id=self.id_of(name),
+            id=self.get_lifecycle_id(name),
             desired_state=max(task.desired_state, ends),
             status=TaskStatus() if name == NETWORK_HOLDER else task.containers.get(name, TaskStatus()),
             run="",
             waits_for=None,
             containers={},
         )
-        return Desired(
+        return TaskAssigned(
             task, self.specs[name], is_observed=self.desired.is_observed, has_mirrors=self.desired.has_mirrors
         )
 
-    def check_once(self, members: Members) -> list[RunAgain | Halt]:
+    def check_once(self, members: Members) -> list[RerunInitContainer | StopForRestart]:
         """Record the containers' progress, and return the restarts needed because the network has changed.
 
         The individual lifecycles cannot decide these restarts themselves.
         """
-        present = _present_network(members)
+        present = _find_current_network(members)
         if present is None:
             return []
         if present != self.network:
             self.network, self._passed = present, set()
         main = members.get(MAIN)
-        if main is not None and _alive(main) and self._has_joined(MAIN, main):
+        if main is not None and _is_alive(main) and self._is_in_current_network(MAIN, main):
             self._passed.update(self.specs)
-        steps: list[RunAgain | Halt] = []
+        steps: list[RerunInitContainer | StopForRestart] = []
         for name, member in members.items():
             if name == NETWORK_HOLDER or not member.idle:
                 continue
-            if self._has_joined(name, member):
+            if self._is_in_current_network(name, member):
                 if self._unblocks_next(name, member.status):
                     self._passed.add(name)
             elif member.container is not None and member.container.status in ALIVE:
-                steps.append(Halt(name, member.container.engine_id))
+                steps.append(StopForRestart(name, member.container.engine_id))
             elif name in self._inits and name not in self._passed and member.wanted and member.status.final:
                 # Users may have removed its container, as `docker container prune` does.
-                steps.append(RunAgain(name))
+                steps.append(RerunInitContainer(name))
         return steps
 
     def before_start(self, name: str, members: Members) -> StartBlocker | None:
         """Return why the container must not start yet, or None if it may start."""
         if name == NETWORK_HOLDER:
             return None
-        present = _present_network(members)
+        present = _find_current_network(members)
         if present is None or present != self.network:
-            return self._awaited(NETWORK_HOLDER, members)
+            return self._make_start_blocker(NETWORK_HOLDER, members)
         for other in self._order[1 : self._order.index(name)]:
             if other not in self._passed:
-                return self._awaited(other, members)
+                return self._make_start_blocker(other, members)
         return None
 
-    def join(self, name: str) -> Network | None:
+    def join(self, name: str) -> NetworkNamespace | None:
         """Record that the container is starting, and return the network that it joins, or None for the holder."""
         if name == NETWORK_HOLDER or self.network is None:
             return None
@@ -186,17 +186,17 @@ class Replica:
     def must_wait_to_stop(self, name: str, members: Members) -> bool:
         """Return whether the container's stop must wait, because one that started after it may still be running."""
         later = self._order[self._order.index(name) + 1 :]
-        return any(other in members and (_alive(members[other]) or not members[other].idle) for other in later)
+        return any(other in members and (_is_alive(members[other]) or not members[other].idle) for other in later)
 
     def is_cut_off(self, members: Members) -> bool:
         """Return whether the main container is running although its own or a sidecar's network is gone."""
         main = members.get(MAIN)
-        if main is None or not _alive(main) or self.network is None:
+        if main is None or not _is_alive(main) or self.network is None:
             return False
-        if _present_network(members) != self.network:
+        if _find_current_network(members) != self.network:
             return True
         return any(
-            _alive(member) and not self._has_joined(name, member)
+            _is_alive(member) and not self._is_in_current_network(name, member)
             for name, member in members.items()
             if name != NETWORK_HOLDER
         )
@@ -215,7 +215,7 @@ class Replica:
             for name, status in statuses.items()
             if name != NETWORK_HOLDER and status is not None
         }
-        holder = members[NETWORK_HOLDER].container if _present_network(members) is not None else None
+        holder = members[NETWORK_HOLDER].container if _find_current_network(members) is not None else None
         network = TaskStatus() if holder is None else TaskStatus(ip_address=holder.address, ip6_address=holder.address6)
         if self.is_cut_off(members):
             reported[NETWORK_HOLDER] = replace(network, state=TaskState.STARTING)
@@ -223,7 +223,7 @@ class Replica:
             reported[NETWORK_HOLDER] = replace(network, state=TaskState.RUNNING, health=Health.HEALTHY)
         return reported
 
-    def _awaited(self, name: str, members: Members) -> StartBlocker:
+    def _make_start_blocker(self, name: str, members: Members) -> StartBlocker:
         status = members[name].status if name in members else TaskStatus()
         kind = (
             "network" if name == NETWORK_HOLDER else f"{'init container' if name in self._inits else 'sidecar'} {name}"
@@ -242,9 +242,9 @@ class Replica:
             return False
         if name == MAIN or (self.specs[name].startup_check is None and self.specs[name].post_start is None):
             return True
-        return not adopt_verdict(status).awaits_startup
+        return not restore_verdict_from_status(status).awaits_startup
 
-    def _has_joined(self, name: str, member: ContainerLifecycle) -> bool:
+    def _is_in_current_network(self, name: str, member: ContainerLifecycle) -> bool:
         """Return whether the container's latest run started in the current network.
 
         The engine's start times are used only after a daemon restart, because the clock may have been set back between
@@ -257,16 +257,16 @@ class Replica:
         return self._joined.get(name) == self.network
 
 
-def _present_network(members: Members) -> Network | None:
+def _find_current_network(members: Members) -> NetworkNamespace | None:
     holder = members[NETWORK_HOLDER].container if NETWORK_HOLDER in members else None
     if holder is None or holder.status != "running" or holder.started_at_s is None:
         return None
-    return Network(holder.engine_id, holder.started_at_s, holder.address or "")
+    return NetworkNamespace(holder.engine_id, holder.started_at_s, holder.address or "")
 
 
 def _has_address(status: TaskStatus) -> bool:
     return status.ip_address is not None and not status.state.terminal
 
 
-def _alive(member: ContainerLifecycle) -> bool:
+def _is_alive(member: ContainerLifecycle) -> bool:
     return member.container is not None and member.container.status in ALIVE

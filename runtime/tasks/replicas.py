@@ -13,12 +13,19 @@ from consensus.model.task import NETWORK_HOLDER, DesiredState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.supervision.error_boundary import catch_and_report
-from runtime.tasks.effects import Create, Operation, Remove, Report, Start, Stop
-from runtime.tasks.inputs import ContainerEvent, Desired, Failed, Input, Progressed, Succeeded, Unassigned
+from runtime.tasks.effects import Create, Operation, Remove, ReportStatus, Start, Stop
+from runtime.tasks.inputs import ContainerEvent, Failed, Input, OperationProgressed, Succeeded, TaskAssigned, Unassigned
 from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.operations import Operations
-from runtime.tasks.replica import AWAITS_CONTAINER, MAIN, Halt, Network, Replica, RunAgain
-from runtime.tasks.side_specs import needs_holder
+from runtime.tasks.replica import (
+    AWAITS_CONTAINER,
+    MAIN,
+    NetworkNamespace,
+    ReplicaSequencer,
+    RerunInitContainer,
+    StopForRestart,
+)
+from runtime.tasks.side_specs import needs_pause_container
 from runtime.tasks.status_reporter import StatusReporter
 
 log = structlog.get_logger()
@@ -29,7 +36,7 @@ class Lifecycles(Protocol):
 
     def get(self, task_id: str) -> TaskLifecycle | None: ...
     def feed(self, task_id: str, item: Input) -> None: ...
-    def run_again(self, task_id: str, desired: Desired) -> None:
+    def restart_lifecycle(self, task_id: str, desired: TaskAssigned) -> None:
         """Restart an exited container by replacing its lifecycle with a new one."""
 
 
@@ -39,9 +46,9 @@ class _TrackedReplica:
     `removed` means that the main container is gone, but this has not been reported to the cluster yet.
     """
 
-    def __init__(self, desired: Desired) -> None:
-        self.replica = Replica(desired)
-        self.reports: dict[str, Report] = {}
+    def __init__(self, desired: TaskAssigned) -> None:
+        self.replica = ReplicaSequencer(desired)
+        self.reports: dict[str, ReportStatus] = {}
         self.reported: TaskReport | None = None
         self.ended = False
         self.cut_off = False
@@ -65,19 +72,19 @@ class Replicas:
         self._reporter = reporter
         self._kept: dict[str, _TrackedReplica] = {}
         # The replicas with volumes that have no holder.
-        self._single: dict[str, Desired] = {}
+        self._single: dict[str, TaskAssigned] = {}
         self._changed: dict[str, None] = {}
         self._news = trio.Event()
         self._looked = trio.Event()
         self._halting: set[str] = set()
 
-    def follow(self, task_id: str, item: Desired | Unassigned) -> None:
+    def follow(self, task_id: str, item: TaskAssigned | Unassigned) -> None:
         """Pass `item`, which the main container's lifecycle has received, on to the replica's other containers."""
         kept = self._kept.get(task_id)
-        if isinstance(item, Desired):
+        if isinstance(item, TaskAssigned):
             if kept is None:
                 if (
-                    not needs_holder(item.spec)
+                    not needs_pause_container(item.spec)
                     and self._lifecycles.get(labels.side_container_id(task_id, NETWORK_HOLDER)) is None
                 ):
                     if item.spec.volumes:
@@ -86,35 +93,35 @@ class Replicas:
                 self._single.pop(task_id, None)
                 kept = self._kept[task_id] = _TrackedReplica(item)
             kept.replica.follow(item)
-            self._feed_desired(kept)
+            self._assign_side_containers(kept)
         elif kept is None:
             self._single.pop(task_id, None)
         else:
             for name in kept.replica.specs:
-                if self._lifecycles.get(kept.replica.id_of(name)) is not None:
-                    self._lifecycles.feed(kept.replica.id_of(name), item)
+                if self._lifecycles.get(kept.replica.get_lifecycle_id(name)) is not None:
+                    self._lifecycles.feed(kept.replica.get_lifecycle_id(name), item)
             self.mark_changed(task_id)
 
-    def add_holder(self, task_id: str) -> None:
+    def add_pause_container(self, task_id: str) -> None:
         """Add a holder container to a replica with volumes, unless it already has one."""
         if (desired := self._single.pop(task_id, None)) is not None:
             kept = self._kept[task_id] = _TrackedReplica(desired)
-            self._feed_desired(kept)
+            self._assign_side_containers(kept)
             self.mark_changed(task_id)
 
-    def _feed_desired(self, kept: _TrackedReplica) -> None:
+    def _assign_side_containers(self, kept: _TrackedReplica) -> None:
         replica, main = kept.replica, self._lifecycles.get(kept.replica.desired.task.id)
         kept.ended = main is not None and main.status.final
         for name in replica.specs:
-            lifecycle = self._lifecycles.get(replica.id_of(name))
+            lifecycle = self._lifecycles.get(replica.get_lifecycle_id(name))
             if lifecycle is None and replica.desired.task.desired_state is not DesiredState.RUNNING:
                 continue
-            desired = replica.desired_of(name, main_ended=kept.ended)
+            desired = replica.make_side_assignment(name, main_ended=kept.ended)
             self._lifecycles.feed(desired.task.id, desired)
 
     def mark_changed(self, task_id: str) -> None:
         """Schedule a replica for reconciliation, because the lifecycle of one of its containers received an input."""
-        if self._kept and (task_id := labels.replica_of(task_id)) in self._kept:
+        if self._kept and (task_id := labels.get_parent_task_id(task_id)) in self._kept:
             self._changed[task_id] = None
             self._news.set()
 
@@ -132,20 +139,20 @@ class Replicas:
             self._looked = trio.Event()
 
     def _reconcile(self, task_id: str, kept: _TrackedReplica) -> None:
-        members = self._members(kept.replica)
+        members = self._map_lifecycles(kept.replica)
         main = members.get(MAIN)
         if main is not None and main.status.final is not kept.ended:
-            self._feed_desired(kept)
+            self._assign_side_containers(kept)
         for step in kept.replica.check_once(members):
             match step:
-                case RunAgain(name):
+                case RerunInitContainer(name):
                     status = TaskStatus(restart_count=members[name].status.restart_count + 1)
-                    desired = kept.replica.desired_of(name, main_ended=False)
+                    desired = kept.replica.make_side_assignment(name, main_ended=False)
                     desired = replace(desired, task=replace(desired.task, status=status))
-                    self._lifecycles.run_again(desired.task.id, desired)
-                case Halt(name, engine_id) if engine_id not in self._halting:
+                    self._lifecycles.restart_lifecycle(desired.task.id, desired)
+                case StopForRestart(name, engine_id) if engine_id not in self._halting:
                     self._halting.add(engine_id)
-                    self._nursery.start_soon(self._halt, kept.replica.id_of(name), engine_id)
+                    self._nursery.start_soon(self._stop_for_restart, kept.replica.get_lifecycle_id(name), engine_id)
         if kept.replica.is_cut_off(members) is not kept.cut_off:
             self._report(kept)
         if members.keys() <= {MAIN}:
@@ -154,11 +161,11 @@ class Replicas:
             if kept.removed or main is None:
                 del self._kept[task_id]
 
-    def _members(self, replica: Replica) -> dict[str, TaskLifecycle]:
-        lifecycles = {name: self._lifecycles.get(replica.id_of(name)) for name in (*replica.specs, MAIN)}
+    def _map_lifecycles(self, replica: ReplicaSequencer) -> dict[str, TaskLifecycle]:
+        lifecycles = {name: self._lifecycles.get(replica.get_lifecycle_id(name)) for name in (*replica.specs, MAIN)}
         return {name: lifecycle for name, lifecycle in lifecycles.items() if lifecycle is not None}
 
-    async def _halt(self, task_id: str, engine_id: str) -> None:
+    async def _stop_for_restart(self, task_id: str, engine_id: str) -> None:
         """Stop a container whose network is gone. Its lifecycle then restarts it."""
         log.info("network_gone", container=task_id)
         answer = None
@@ -177,30 +184,32 @@ class Replicas:
         `Failed` if a container that must start before it has failed permanently.
         """
         if isinstance(operation, Create | Start) and self._operations.fences.needs_holder(operation.spec):
-            self.add_holder(lifecycle.task_id)
-        kept = self._kept.get(labels.replica_of(lifecycle.task_id))
+            self.add_pause_container(lifecycle.task_id)
+        kept = self._kept.get(labels.get_parent_task_id(lifecycle.task_id))
         if kept is None or not isinstance(operation, Create | Start | Stop):
             return operation
-        replica, name = kept.replica, lifecycle.task_id.removeprefix(kept.replica.id_of(MAIN))[1:]
+        replica, name = kept.replica, lifecycle.task_id.removeprefix(kept.replica.get_lifecycle_id(MAIN))[1:]
         if isinstance(operation, Stop):
-            while not lifecycle.wanted and replica.must_wait_to_stop(name, self._members(replica)):
+            while not lifecycle.wanted and replica.must_wait_to_stop(name, self._map_lifecycles(replica)):
                 await self._looked.wait()
             return operation
         last = ""
         while lifecycle.wanted:
-            awaited = replica.before_start(name, self._members(replica))
+            awaited = replica.before_start(name, self._map_lifecycles(replica))
             if awaited is None:
                 return await self._attach_network(lifecycle, operation, replica, name)
             if awaited.final:
                 return Failed(operation.number, awaited.message, final=True, findings=AWAITS_CONTAINER)
             if awaited.message != last:
                 last = awaited.message
-                self._lifecycles.feed(lifecycle.task_id, Progressed(operation.number, last, findings=AWAITS_CONTAINER))
+                self._lifecycles.feed(
+                    lifecycle.task_id, OperationProgressed(operation.number, last, findings=AWAITS_CONTAINER)
+                )
             await self._looked.wait()
         return None
 
     async def _attach_network(
-        self, lifecycle: TaskLifecycle, operation: Create | Start, replica: Replica, name: str
+        self, lifecycle: TaskLifecycle, operation: Create | Start, replica: ReplicaSequencer, name: str
     ) -> Operation | Failed:
         """Return the operation with the network that the container must join.
 
@@ -212,11 +221,11 @@ class Replicas:
             return operation
         if isinstance(operation, Create):
             return replace(operation, network_of=network.engine_id, address=network.address)
-        if lifecycle.container is None or _fits(lifecycle.container, network):
+        if lifecycle.container is None or _matches_network(lifecycle.container, network):
             return operation
         number, desired = operation.number, replica.desired
         if name != MAIN:
-            desired = replica.desired_of(name, main_ended=False)
+            desired = replica.make_side_assignment(name, main_ended=False)
         log.info("container_recreated", container=lifecycle.task_id, reason="its network or address has changed")
         removed = await self._operations.perform(Remove(number, operation.engine_id), lambda _: None)
         if isinstance(removed, Failed) and not removed.container_gone:
@@ -230,9 +239,9 @@ class Replicas:
 
     # -- reports
 
-    def report(self, task_id: str, report: Report) -> None:
+    def report(self, task_id: str, report: ReportStatus) -> None:
         """Report a replica's status after the lifecycle of one of its containers has returned `report`."""
-        kept = self._kept.get(labels.replica_of(task_id))
+        kept = self._kept.get(labels.get_parent_task_id(task_id))
         if kept is None:
             self._reporter.put(task_id, report.status, report.waits_for)
             return
@@ -240,7 +249,7 @@ class Replicas:
         self._report(kept)
 
     def _report(self, kept: _TrackedReplica) -> None:
-        members = self._members(kept.replica)
+        members = self._map_lifecycles(kept.replica)
         kept.cut_off = kept.replica.is_cut_off(members)
         if MAIN not in members or kept.removed:
             return
@@ -263,6 +272,6 @@ class Replicas:
             self._reporter.put_removed(task_id)
 
 
-def _fits(container: ContainerState, network: Network) -> bool:
+def _matches_network(container: ContainerState, network: NetworkNamespace) -> bool:
     address = container.labels.get(labels.ADDRESS)
     return container.network_of == network.engine_id and address in (None, network.address)

@@ -23,7 +23,7 @@ _NOTE = f"; it is restarted if its health check fails for {GRACE_S / 60:g} minut
 _SLOW_START = "; a slow start needs a longer `start_period`"
 
 
-def is_docker_style(spec: AppSpec) -> bool:
+def has_docker_style_check(spec: AppSpec) -> bool:
     """Return whether the container's health check is Docker-style, rather than an explicit liveness check.
 
     This is derived and not stored, so it also applies to specs from earlier versions without replacing their replicas.
@@ -57,7 +57,7 @@ class RestartGrace:
     def update(self, verdict: Verdict, spec: AppSpec, container: ContainerState, now_s: float) -> list[Effect]:
         """Apply the latest health check result. If that starts the grace period, return the timer for its end."""
         self._has_passed = self._has_passed or verdict.health.serves
-        if not self._applies(verdict, spec, container):
+        if not self._grace_applies(verdict, spec, container):
             self.is_active, self._until_s = False, None
             return []
         if self._until_s is None:
@@ -68,12 +68,12 @@ class RestartGrace:
 
     def annotate(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> Verdict:
         """Return `verdict`, with an explanation of the grace period appended to its message if one applies."""
-        if not self._applies(verdict, spec, container):
+        if not self._grace_applies(verdict, spec, container):
             return verdict
         return replace(verdict, message=f"{verdict.message}{_NOTE}{'' if self._has_passed else _SLOW_START}")
 
-    def _applies(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> bool:
+    def _grace_applies(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> bool:
         is_explicit = verdict.awaits_post_start or (verdict.awaits_startup and _has_own_startup_check(spec))
         if verdict.health is not Health.UNHEALTHY or is_explicit:
             return False
-        return is_docker_style(spec) and (has_data(spec, container) or not self._has_passed)
+        return has_docker_style_check(spec) and (has_data(spec, container) or not self._has_passed)

@@ -11,7 +11,7 @@ STEADY_AFTER_S = 10.0
 """A run of at least this length resets the restart backoff, as in Docker."""
 
 
-class Restarts:
+class RestartTracker:
     """The restart counter and backoff of one task. Times may come from any monotonic clock."""
 
     def __init__(self, policy: RestartPolicy) -> None:
@@ -23,7 +23,7 @@ class Restarts:
         """Whether the policy allows any restart."""
         return self._policy.policy != "no"
 
-    def final_message(self, *, failed: bool, restart_count: int, now_s: float) -> str | None:
+    def explain_no_restart(self, *, failed: bool, restart_count: int, now_s: float) -> str | None:
         """Return None if the container should be restarted after this exit, and otherwise a message for the user.
 
         The message is "" if the policy itself rules out a restart.

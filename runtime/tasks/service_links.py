@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 
 from consensus.model.app_spec import VirtualService
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -31,20 +31,20 @@ def make_service_links(state: State, namespace: str) -> dict[str, str]:
             services |= {service.name: service for service in spec.virtual_services if not service.headless}
     variables: dict[str, str] = {}
     for name in sorted(services):
-        row = state.services.get(find_or_make_key(map_namespaces(state, "services"), namespace, name))
+        row = state.services.get(find_or_make_key(make_namespace_lookup(state, "services"), namespace, name))
         variables.update(_list_variables(services[name], row.virtual_ip if row and row.virtual_ip else name))
     return variables
 
 
 def _list_variables(service: VirtualService, host: str) -> Iterator[tuple[str, str]]:
-    prefix = _to_variable(service.name)
+    prefix = _to_env_var_name(service.name)
     yield f"{prefix}_SERVICE_HOST", host
     for first in service.ports[:1]:
         yield f"{prefix}_SERVICE_PORT", str(first.port)
         yield f"{prefix}_PORT", f"{first.protocol}://{host}:{first.port}"
     for port in service.ports:
         if port.name:
-            yield f"{prefix}_SERVICE_PORT_{_to_variable(port.name)}", str(port.port)
+            yield f"{prefix}_SERVICE_PORT_{_to_env_var_name(port.name)}", str(port.port)
         link = f"{prefix}_PORT_{port.port}_{port.protocol.upper()}"
         yield link, f"{port.protocol}://{host}:{port.port}"
         yield f"{link}_PROTO", port.protocol
@@ -52,5 +52,5 @@ def _list_variables(service: VirtualService, host: str) -> Iterator[tuple[str, s
         yield f"{link}_ADDR", host
 
 
-def _to_variable(name: str) -> str:
+def _to_env_var_name(name: str) -> str:
     return _NOT_IN_NAMES.sub("_", name.upper())

@@ -47,12 +47,12 @@ class SideSpec(AppSpec, frozen=True, kw_only=True):
     run: str = ""
 
 
-def needs_holder(spec: AppSpec) -> bool:
+def needs_pause_container(spec: AppSpec) -> bool:
     """Return whether a replica needs a holder: it has several containers, or needs its address before it starts."""
     return bool(spec.sidecars or spec.init_containers) or "address" in spec.env_fields.values()
 
 
-def side_specs(spec: AppSpec, run: str) -> Mapping[str, AppSpec]:
+def make_side_specs(spec: AppSpec, run: str) -> Mapping[str, AppSpec]:
     """Return the auxiliary containers' specs by name, in start order. `run` is as in `SideSpec`.
 
     Init containers are restarted only after a failure. Those of a job are never restarted, because the job run makes a
@@ -61,24 +61,24 @@ def side_specs(spec: AppSpec, run: str) -> Mapping[str, AppSpec]:
     policy = "no" if run or spec.restart.policy == "no" else "on-failure"
     restart = replace(spec.restart, policy=policy)
     inits = {
-        side.name: _side_spec(spec, replace(side, health_check=HealthCheck(disable=True)), restart, run)
+        side.name: _make_side_spec(spec, replace(side, health_check=HealthCheck(disable=True)), restart, run)
         for side in spec.init_containers
     }
     restart = RestartPolicy() if run else spec.restart
-    sidecars = {side.name: _side_spec(spec, side, restart, run) for side in spec.sidecars}
-    return {NETWORK_HOLDER: _holder_spec(spec), **inits, **sidecars}
+    sidecars = {side.name: _make_side_spec(spec, side, restart, run) for side in spec.sidecars}
+    return {NETWORK_HOLDER: _make_pause_container_spec(spec), **inits, **sidecars}
 
 
-def _holder_spec(spec: AppSpec) -> AppSpec:
+def _make_pause_container_spec(spec: AppSpec) -> AppSpec:
     return AppSpec(
         image=HOLDER_IMAGE,
         stop_grace_period="0s",
-        scratch=_shared_memory(spec),
+        scratch=_list_shared_tmpfs_mounts(spec),
         **{name: getattr(spec, name) for name in _NETWORK_FIELDS},
     )
 
 
-def _shared_memory(spec: AppSpec) -> list[ScratchMount]:
+def _list_shared_tmpfs_mounts(spec: AppSpec) -> list[ScratchMount]:
     """Return the in-memory scratch directories that several containers may share.
 
     The holder mounts them too, because the engine empties them whenever no running container has them mounted.
@@ -92,7 +92,7 @@ def _shared_memory(spec: AppSpec) -> list[ScratchMount]:
     return list(shared.values())
 
 
-def _side_spec(spec: AppSpec, side: SideContainer, restart: RestartPolicy, run: str) -> SideSpec:
+def _make_side_spec(spec: AppSpec, side: SideContainer, restart: RestartPolicy, run: str) -> SideSpec:
     fields = {name: getattr(spec, name) for name in AppSpec.__struct_fields__}
     fields |= {name: getattr(side, name) for name in SETTINGS}
     fields |= {"ports": [], "drain_timeout": None, "restart": restart, "init_containers": [], "sidecars": []}

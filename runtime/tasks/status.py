@@ -78,7 +78,7 @@ def is_interrupted(status: TaskStatus) -> bool:
     return status.state is TaskState.RUNNING and status.health is Health.UNKNOWN
 
 
-def does_not_serve(status: TaskStatus) -> bool:
+def is_running_not_serving(status: TaskStatus) -> bool:
     """Return whether the task is running but must not receive requests."""
     return status.state is TaskState.RUNNING and not status.serves
 
@@ -97,7 +97,7 @@ def ended(status: TaskStatus, state: TaskState, message: str, findings: Findings
     )
 
 
-def wound_down(status: TaskStatus, state: TaskState) -> TaskStatus:
+def enter_stop_state(status: TaskStatus, state: TaskState) -> TaskStatus:
     """Return the status of a task that is being stopped. The state never moves backwards."""
     if status.state >= state:
         return status

@@ -12,7 +12,7 @@ from consensus.commands import ReportTasks, TaskReport
 from consensus.log.features import FIELDS_SINCE, FINDINGS
 from consensus.model.task import NETWORK_HOLDER, TaskState, TaskStatus
 from consensus.model.wait import AwaitsWriter
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 
@@ -80,10 +80,10 @@ class StatusReporter:
         if self._noted is not None:
             self._noted(task_id, status)
         self._reports[task_id] = TaskReport(task_id, status, waits_for, dict(containers or {}))
-        is_urgent = self._is_urgent(task_id, status) or self._has_new_network(task_id, containers or {})
-        self._send_in(self._batch_s if is_urgent else self._progress_batch_s)
+        is_urgent = self._is_urgent(task_id, status) or self._has_new_address(task_id, containers or {})
+        self._schedule_send(self._batch_s if is_urgent else self._progress_batch_s)
 
-    def _has_new_network(self, task_id: str, containers: Mapping[str, TaskStatus]) -> bool:
+    def _has_new_address(self, task_id: str, containers: Mapping[str, TaskStatus]) -> bool:
         """Return whether the replica has a new address.
 
         The cluster must know the address before init containers can use DNS.
@@ -106,7 +106,7 @@ class StatusReporter:
     def put_removed(self, task_id: str) -> None:
         self.drop(task_id)
         self._removed[task_id] = None
-        self._send_in(self._batch_s)
+        self._schedule_send(self._batch_s)
 
     def drop(self, task_id: str) -> None:
         """Discard the reports of a task that the cluster's state no longer assigns to this node."""
@@ -116,18 +116,18 @@ class StatusReporter:
 
     async def run(self) -> None:
         while True:
-            await self._until_due()
+            await self._wait_until_due()
             self._due_s = math.inf
             if self.waiting and not await self._send_batch():
-                self._send_in(0)
+                self._schedule_send(0)
 
-    def _send_in(self, wait_s: float) -> None:
+    def _schedule_send(self, wait_s: float) -> None:
         due_s = trio.current_time() + wait_s
         if due_s < self._due_s:
             self._due_s = due_s
             self._sooner.set()
 
-    async def _until_due(self) -> None:
+    async def _wait_until_due(self) -> None:
         while trio.current_time() < self._due_s:
             self._sooner = trio.Event()
             with trio.move_on_at(self._due_s):
@@ -147,7 +147,7 @@ class StatusReporter:
             reports = [_reset_fields(report, findings=None) for report in reports]
         if state.feature_level < FIELDS_SINCE[TaskStatus, "excused_restarts"]:
             reports = [_reset_fields(report, excused_restarts=0) for report in reports]
-        attempt = await try_command(self._proposer, ReportTasks(self._node_id, reports, removed))
+        attempt = await try_propose(self._proposer, ReportTasks(self._node_id, reports, removed))
         if not attempt.is_answered:
             with trio.move_on_after(_RETRY_S):
                 await self._fsm.watch.wait_past(index)

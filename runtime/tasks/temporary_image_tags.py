@@ -33,7 +33,7 @@ FILE = "lent-names.json"
 RETRY_S = 5.0
 
 
-class ImageNames(Protocol):
+class ImageTagger(Protocol):
     """The engine's operations on image tags. They raise `EngineError`, or `ImageNotFound` for an unknown image."""
 
     async def image_id(self, name: str) -> str: ...
@@ -59,7 +59,7 @@ class TemporaryImageTags:
         folder: where the reassignments are stored. Without it, they are kept only in memory.
     """
 
-    def __init__(self, engine: ImageNames | None = None, folder: Path | None = None) -> None:
+    def __init__(self, engine: ImageTagger | None = None, folder: Path | None = None) -> None:
         self._engine = engine
         self._path = None if engine is None or folder is None else folder / FILE
         self._loans = self._load()
@@ -139,7 +139,7 @@ class TemporaryImageTags:
         return name in self._loans and name not in self._borrowed
 
     @property
-    def _names(self) -> ImageNames:
+    def _names(self) -> ImageTagger:
         if self._engine is None:
             raise EngineError("this node's engine builds no images")
         return self._engine

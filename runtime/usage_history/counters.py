@@ -34,10 +34,10 @@ class _CgroupFiles(Struct, frozen=True):
 
     def read(self) -> tuple[float, int]:
         """Return the CPU seconds and the memory bytes, excluding the page cache. Raises OSError or ValueError."""
-        cpu_s = _number(_read(self.cpu), self.cpu_field) / self.cpu_unit
+        cpu_s = _parse_number_after(_read(self.cpu), self.cpu_field) / self.cpu_unit
         if not self.memory:
             return cpu_s, 0
-        return cpu_s, max(0, int(_read(self.memory)) - _number(_read(self.detail), self.cache_field))
+        return cpu_s, max(0, int(_read(self.memory)) - _parse_number_after(_read(self.detail), self.cache_field))
 
 
 class _UsageFiles(Struct, frozen=True):
@@ -64,13 +64,17 @@ class UsageReader:
         found: dict[str, ContainerUsage] = {}
         known: dict[str, _UsageFiles] = {}
         by_processes: dict[str, int] = {}
-        own_network = _network_of(self._proc / "self")
+        own_network = _read_network_namespace(self._proc / "self")
         for container in containers:
             engine_id, pid = container.engine_id, container.pid
             if pid is None:
                 continue
             before = self._known.get(engine_id)
-            place = before if before is not None and before.pid == pid else self._find(engine_id, pid, own_network)
+            place = (
+                before
+                if before is not None and before.pid == pid
+                else self._locate_usage_files(engine_id, pid, own_network)
+            )
             known[engine_id] = place
             try:
                 if place.group is not None:
@@ -86,34 +90,34 @@ class UsageReader:
                 # A cgroup also counts the CPU time of processes that have ended.
                 used = found.get(engine_id) or ContainerUsage(cpu_s=cpu_s, memory_bytes=0)
                 found[engine_id] = replace(used, memory_bytes=memory_bytes)
-        return {engine_id: _with_network(used, known[engine_id].network) for engine_id, used in found.items()}
+        return {engine_id: _add_network_usage(used, known[engine_id].network) for engine_id, used in found.items()}
 
-    def _find(self, engine_id: str, pid: int, own_network: str) -> _UsageFiles:
+    def _locate_usage_files(self, engine_id: str, pid: int, own_network: str) -> _UsageFiles:
         process = self._proc / str(pid)
-        network = _network_of(process)
+        network = _read_network_namespace(process)
         try:
-            group = _group(process, engine_id, self._groups)
+            group = _locate_cgroup_files(process, engine_id, self._groups)
         except (OSError, ValueError):
             group = None
         return _UsageFiles(pid, group, "" if network in ("", own_network) else str(process / "net"))
 
 
-def _group(process: Path, engine_id: str, groups: Path) -> _CgroupFiles | None:
+def _locate_cgroup_files(process: Path, engine_id: str, groups: Path) -> _CgroupFiles | None:
     """Locate the container's cgroup, or return None if it has none of its own. Raises OSError or ValueError."""
-    paths = {name: path for name, path in _memberships(process) if engine_id in path}
-    if "" in paths and (folder := _folder(groups, paths[""], engine_id)).exists():
+    paths = {name: path for name, path in _read_process_cgroups(process) if engine_id in path}
+    if "" in paths and (folder := _find_cgroup_directory(groups, paths[""], engine_id)).exists():
         memory, detail = str(folder / "memory.current"), str(folder / "memory.stat")
         memory = memory if os.path.exists(memory) else ""
         return _CgroupFiles(str(folder / "cpu.stat"), b"usage_usec ", 1e6, memory, detail, b"\ninactive_file ")
     if "cpuacct" in paths and "memory" in paths:
-        cpu = str(_folder(groups / "cpuacct", paths["cpuacct"], engine_id) / "cpuacct.usage")
-        folder = _folder(groups / "memory", paths["memory"], engine_id)
+        cpu = str(_find_cgroup_directory(groups / "cpuacct", paths["cpuacct"], engine_id) / "cpuacct.usage")
+        folder = _find_cgroup_directory(groups / "memory", paths["memory"], engine_id)
         memory, detail = str(folder / "memory.usage_in_bytes"), str(folder / "memory.stat")
         return _CgroupFiles(cpu, b"", 1e9, memory, detail, b"\ntotal_inactive_file ")
     return None
 
 
-def _memberships(process: Path) -> Iterator[tuple[str, str]]:
+def _read_process_cgroups(process: Path) -> Iterator[tuple[str, str]]:
     """Yield `(controller, cgroup path)` for a process. The controller is "" for cgroup v2, which unifies them."""
     for line in (process / "cgroup").read_text().splitlines():
         _, names, path = line.split(":", 2)
@@ -121,7 +125,7 @@ def _memberships(process: Path) -> Iterator[tuple[str, str]]:
             yield name, path
 
 
-def _folder(root: Path, path: str, engine_id: str) -> Path:
+def _find_cgroup_directory(root: Path, path: str, engine_id: str) -> Path:
     """Return the container's cgroup directory. Its main process may be in a child cgroup, as with systemd inside."""
     after = path.index(engine_id) + len(engine_id)
     end = path.find("/", after)
@@ -137,32 +141,32 @@ def _read(path: str) -> bytes:
         os.close(file)
 
 
-def _number(content: bytes, field: bytes) -> int:
+def _parse_number_after(content: bytes, field: bytes) -> int:
     """Parse the number that follows `field`. Raises ValueError."""
     start = content.index(field) + len(field)
     end = content.find(b"\n", start)
     return int(content[start : end if end >= 0 else None])
 
 
-def _network_of(process: Path) -> str:
+def _read_network_namespace(process: Path) -> str:
     try:
         return os.readlink(process / "ns/net")
     except OSError:
         return ""
 
 
-def _with_network(used: ContainerUsage, folder: str) -> ContainerUsage:
+def _add_network_usage(used: ContainerUsage, folder: str) -> ContainerUsage:
     if not folder:
         return used
     try:
-        received, sent = traffic(folder)
-        connections = _accepted(_read(f"{folder}/snmp"))
+        received, sent = read_traffic_bytes(folder)
+        connections = _parse_accepted_connections(_read(f"{folder}/snmp"))
     except (OSError, ValueError, IndexError):
         return used
     return replace(used, received_bytes=received, sent_bytes=sent, connections=connections)
 
 
-def traffic(folder: str, interfaces: Iterable[bytes] | None = None) -> tuple[int, int]:
+def read_traffic_bytes(folder: str, interfaces: Iterable[bytes] | None = None) -> tuple[int, int]:
     """Return the bytes received and sent by `interfaces`, by default all except loopback.
 
     `folder` is a directory such as ``/proc/self/net``. Raises OSError or ValueError.
@@ -178,7 +182,7 @@ def traffic(folder: str, interfaces: Iterable[bytes] | None = None) -> tuple[int
     return received, sent
 
 
-def _accepted(snmp: bytes) -> int:
+def _parse_accepted_connections(snmp: bytes) -> int:
     """Return the number of accepted TCP connections (``PassiveOpens``). Raises ValueError or IndexError."""
     start = snmp.index(b"\nTcp: ") + 1
     names, values = snmp[start:].split(b"\n", 2)[:2]

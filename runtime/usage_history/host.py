@@ -7,7 +7,7 @@ from pathlib import Path
 import psutil
 
 from runtime.engine.base import ContainerUsage
-from runtime.usage_history.counters import traffic
+from runtime.usage_history.counters import read_traffic_bytes
 
 _DEFAULT_ROUTE = b"00000000"
 
@@ -20,7 +20,7 @@ def read_host(proc: Path = Path("/proc")) -> ContainerUsage:
     memory = psutil.virtual_memory()
     received, sent = None, None
     if interfaces := _list_default_route_interfaces(proc):
-        received, sent = traffic(str(proc / "self/net"), interfaces)
+        received, sent = read_traffic_bytes(str(proc / "self/net"), interfaces)
     return ContainerUsage(
         cpu_s=busy_s, memory_bytes=memory.total - memory.available, received_bytes=received, sent_bytes=sent
     )

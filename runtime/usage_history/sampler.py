@@ -15,7 +15,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.task import Task
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -48,7 +48,7 @@ class ReplicaUsage(Struct, frozen=True, kw_only=True):
     used: ContainerUsage
 
 
-class _Reading(Struct, frozen=True):
+class _CounterReading(Struct, frozen=True):
     at_s: float
     used: ContainerUsage
 
@@ -91,8 +91,8 @@ class UsageSampler:
         self._store = UsageStore(node_id)
         # Threads read the store, and must not do so while it changes.
         self._lock = trio.Lock()
-        self._host: _Reading | None = None
-        self._readings: dict[str, _Reading] = {}
+        self._host: _CounterReading | None = None
+        self._readings: dict[str, _CounterReading] = {}
         self._samples: dict[str, Sample] = {}
         self._requests = Totals()
         self.newest: Mapping[str, ReplicaUsage] = {}
@@ -120,21 +120,21 @@ class UsageSampler:
         now_s = self._now_s()
         try:
             host = await trio.to_thread.run_sync(read_host)
-            used = await self._usage_of(containers.values())
+            used = await self._read_container_usage(containers.values())
             requests = Totals() if self._count_requests is None else await self._count_requests()
         except OSError as error:
             log.warning("usage_not_sampled", reason=str(error))
             return
-        before, self._host = self._host, _Reading(now_s, host)
+        before, self._host = self._host, _CounterReading(now_s, host)
         state, replicas = self._fsm.state, dict[str, tuple[Owner, Sample]]()
         newest: dict[str, ReplicaUsage] = {}
-        readings, samples = dict[str, _Reading](), dict[str, Sample]()
+        readings, samples = dict[str, _CounterReading](), dict[str, Sample]()
         for container_id, container in containers.items():
-            task = state.tasks.get(labels.replica_of(container_id))
+            task = state.tasks.get(labels.get_parent_task_id(container_id))
             engine_id, last = container.engine_id, self._readings.get(container.engine_id)
             if engine_id in used:
-                reading = _Reading(now_s, used[engine_id])
-                sample = _sample(last, reading, began_s=container.started_at_s or 0.0)
+                reading = _CounterReading(now_s, used[engine_id])
+                sample = _compute_sample(last, reading, began_s=container.started_at_s or 0.0)
             elif last is not None and not self._local:
                 reading, sample = last, self._samples[engine_id]
             else:
@@ -142,28 +142,31 @@ class UsageSampler:
             readings[engine_id], samples[engine_id] = reading, sample
             if task is None:
                 continue
-            owner = _owner(state, task)
+            owner = _get_task_owner(state, task)
             if task.id in replicas:
                 sample = _combine_samples(replicas[task.id][1], sample)
-                reading = _Reading(now_s, _sum(newest[task.id].used, reading.used))
+                reading = _CounterReading(now_s, _add_cpu_and_memory(newest[task.id].used, reading.used))
             replicas[task.id] = owner, sample
             newest[task.id] = ReplicaUsage(owner=owner, used=reading.used)
         self._readings, self._samples, self.newest = readings, samples, newest
         earlier, self._requests = self._requests, requests
         if before is not None:
             # The metrics belong to the sampling interval that has just ended.
-            node = _sample(before, self._host, began_s=0.0)
+            node = _compute_sample(before, self._host, began_s=0.0)
             async with self._lock:
                 self._store.add(
-                    round(now_s / SLOT_S) - 1, node, replicas, _rates(state, earlier, requests, now_s - before.at_s)
+                    round(now_s / SLOT_S) - 1,
+                    node,
+                    replicas,
+                    _compute_request_rates(state, earlier, requests, now_s - before.at_s),
                 )
-                self._store.forget_deleted(lambda owner: owner.app in state.apps or owner.app in state.jobs)
+                self._store.drop_deleted_app_history(lambda owner: owner.app in state.apps or owner.app in state.jobs)
 
-    async def _usage_of(self, containers: Iterable[ContainerState]) -> dict[str, ContainerUsage]:
+    async def _read_container_usage(self, containers: Iterable[ContainerState]) -> dict[str, ContainerUsage]:
         """Return the containers' cumulative usage, by engine id. Raises OSError."""
         if self._local:
             return await trio.to_thread.run_sync(self._reader.read, list(containers))
-        oldest = sorted(containers, key=lambda each: self._read_at_s(each.engine_id))[:MAX_REMOTE_QUERIES]
+        oldest = sorted(containers, key=lambda each: self._get_last_read_time_s(each.engine_id))[:MAX_REMOTE_QUERIES]
         used: dict[str, ContainerUsage] = {}
         with trio.move_on_after(ASK_TIMEOUT_S):
             for container in oldest:
@@ -173,7 +176,7 @@ class UsageSampler:
                     continue  # it has exited, or the engine does not respond
         return used
 
-    def _read_at_s(self, engine_id: str) -> float:
+    def _get_last_read_time_s(self, engine_id: str) -> float:
         reading = self._readings.get(engine_id)
         return 0.0 if reading is None else reading.at_s
 
@@ -195,10 +198,10 @@ class UsageSampler:
             log.warning("usage_history_not_saved", reason=str(error))
 
 
-def _sample(before: _Reading | None, now: _Reading, *, began_s: float) -> Sample:
+def _compute_sample(before: _CounterReading | None, now: _CounterReading, *, began_s: float) -> Sample:
     """Compute a sample of rates from two counter readings. `began_s` is the time at which the counters were 0."""
     if before is None or before.used.cpu_s > now.used.cpu_s:
-        before = None if before is None and began_s < now.at_s - 2 * SLOT_S else _Reading(began_s, _ZERO)
+        before = None if before is None and began_s < now.at_s - 2 * SLOT_S else _CounterReading(began_s, _ZERO)
     memory = float(now.used.memory_bytes)
     if before is None or now.at_s <= before.at_s:
         return (NONE, memory, NONE, NONE, NONE)
@@ -217,12 +220,12 @@ def _sample(before: _Reading | None, now: _Reading, *, began_s: float) -> Sample
     )
 
 
-def _owner(state: State, task: Task) -> Owner:
+def _get_task_owner(state: State, task: Task) -> Owner:
     spec = state.specs.get((task.app, task.revision))
     return Owner(task.app, "" if spec is None else spec.namespace)
 
 
-def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> RequestSamples:
+def _compute_request_rates(state: State, before: Totals, now: Totals, passed_s: float) -> RequestSamples:
     """Compute the request rates of the apps and replicas that received requests since `before`."""
     if passed_s <= 0:
         return RequestSamples()
@@ -234,14 +237,14 @@ def _rates(state: State, before: Totals, now: Totals, passed_s: float) -> Reques
                 answers, errors = total.count - known.count, total.answers[-1] - known.answers[-1]
                 yield key, [each / passed_s for each in (answers, errors, total.response_s - known.response_s)]
 
-    homes_of_apps, tasks = map_namespaces(state, "apps"), state.tasks
+    homes_of_apps, tasks = make_namespace_lookup(state, "apps"), state.tasks
     return RequestSamples(
         {
             Owner(find_or_make_key(homes_of_apps, namespace, name), namespace): sample
             for (namespace, name), sample in samples(before.apps, now.apps)
         },
         {
-            task_id: (_owner(state, tasks[task_id]), sample)
+            task_id: (_get_task_owner(state, tasks[task_id]), sample)
             for task_id, sample in samples(before.replicas, now.replicas)
             if task_id in tasks
         },
@@ -256,7 +259,7 @@ def _combine_samples(first: Sample, second: Sample) -> Sample:
     return (first[0] + second[0], first[1] + second[1], *first[2:])
 
 
-def _sum(first: ContainerUsage, second: ContainerUsage) -> ContainerUsage:
+def _add_cpu_and_memory(first: ContainerUsage, second: ContainerUsage) -> ContainerUsage:
     return msgspec.structs.replace(
         first, cpu_s=first.cpu_s + second.cpu_s, memory_bytes=first.memory_bytes + second.memory_bytes
     )

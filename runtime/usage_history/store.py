@@ -89,7 +89,7 @@ class UsageStore:
         """Add the samples of a time slot, which must be later than all previous slots."""
         if self.node.end - slot > KEPT_SLOTS:
             # The stored history came from a clock that was ahead, and would block new samples until that time.
-            self._drop_old(self.node.end + KEPT_SLOTS)
+            self._drop_old_samples(self.node.end + KEPT_SLOTS)
             self.node = Series(slot)
         if not len(self.node.figures[0]):
             self.node.start = slot
@@ -105,23 +105,25 @@ class UsageStore:
             _put(self._requests, owner, slot, sample)
         for replica, (owner, sample) in requests.replicas.items():
             _put(self._replica_requests, (replica, owner), slot, sample)
-        self._drop_old(slot)
+        self._drop_old_samples(slot)
 
-    def forget_deleted(self, exists: Callable[[Owner], bool]) -> None:
+    def drop_deleted_app_history(self, exists: Callable[[Owner], bool]) -> None:
         """Drop the history of deleted apps and jobs, except for the `MAX_DELETED_CONTAINERS` newest containers.
 
         If each deploy or job has a new name, their history would otherwise displace the history of running containers.
         """
         deleted = [name for name, owner in self._owners.items() if not exists(owner)]
-        for name in _oldest(self._containers, deleted):
+        for name in _list_keys_to_evict(self._containers, deleted):
             del self._containers[name], self._owners[name]
-        for key in _oldest(self._replica_requests, [key for key in self._replica_requests if not exists(key[1])]):
+        for key in _list_keys_to_evict(
+            self._replica_requests, [key for key in self._replica_requests if not exists(key[1])]
+        ):
             del self._replica_requests[key]
 
-    def _drop_old(self, slot: int) -> None:
-        first = _first_kept(slot, self._replica_requests.values(), MAX_REQUEST_SAMPLES)
+    def _drop_old_samples(self, slot: int) -> None:
+        first = _compute_first_kept_slot(slot, self._replica_requests.values(), MAX_REQUEST_SAMPLES)
         _drop_before(self._replica_requests, first)
-        first = _first_kept(slot, [*self._containers.values(), *self._requests.values()], MAX_SAMPLES)
+        first = _compute_first_kept_slot(slot, [*self._containers.values(), *self._requests.values()], MAX_SAMPLES)
         self.node.drop_before(first)
         _drop_before(self._containers, first)
         for container_id in self._owners.keys() - self._containers.keys():
@@ -132,7 +134,9 @@ class UsageStore:
         """Return the mean usage per interval for a query. An app's sum includes each container only while it ran."""
         steps = QueryIntervals(query, self.node)
         if query.by == "node":
-            return [UsageSeries(name=self._node_id, usage=steps.means([self.node], self._requests.values()))]
+            return [
+                UsageSeries(name=self._node_id, usage=steps.compute_mean_usage([self.node], self._requests.values()))
+            ]
         chosen = {container_id: owner for container_id, owner in self._owners.items() if _matches_query(query, owner)}
         groups: dict[tuple[str, Owner], list[Series]] = {}
         for container_id, owner in chosen.items():
@@ -154,19 +158,21 @@ class UsageStore:
                 name=name,
                 namespace=owner.namespace,
                 app=owner.app,
-                usage=steps.means(groups.get((name, owner), ()), requests.get((name, owner), ())),
+                usage=steps.compute_mean_usage(groups.get((name, owner), ()), requests.get((name, owner), ())),
             )
             for name, owner in sorted(groups.keys() | requests.keys(), key=lambda item: item[0])
         ]
 
     def encoded(self) -> bytes:
-        containers = {name: _stored(series, self._owners[name]) for name, series in self._containers.items()}
+        containers = {name: _serialize_series(series, self._owners[name]) for name, series in self._containers.items()}
         file = _File(
             slot_s=SLOT_S,
-            node=_stored(self.node),
+            node=_serialize_series(self.node),
             containers=containers,
-            requests=[_stored(series, owner) for owner, series in self._requests.items()],
-            replica_requests={name: _stored(series, owner) for (name, owner), series in self._replica_requests.items()},
+            requests=[_serialize_series(series, owner) for owner, series in self._requests.items()],
+            replica_requests={
+                name: _serialize_series(series, owner) for (name, owner), series in self._replica_requests.items()
+            },
         )
         return msgspec.msgpack.encode(file)
 
@@ -175,15 +181,15 @@ class UsageStore:
         file = msgspec.msgpack.decode(data, type=_File)
         if file.slot_s != SLOT_S:
             return
-        self.node = _restored(file.node)
+        self.node = _deserialize_series(file.node)
         rows = {name: row for name, row in file.containers.items() if row.owner is not None}
-        self._containers = {name: _restored(row) for name, row in rows.items()}
+        self._containers = {name: _deserialize_series(row) for name, row in rows.items()}
         self._owners = {name: row.owner for name, row in rows.items() if row.owner is not None}
         self._requests = {
-            row.owner: _restored(row, REQUEST_METRIC_COUNT) for row in file.requests if row.owner is not None
+            row.owner: _deserialize_series(row, REQUEST_METRIC_COUNT) for row in file.requests if row.owner is not None
         }
         self._replica_requests = {
-            (name, row.owner): _restored(row, REQUEST_METRIC_COUNT)
+            (name, row.owner): _deserialize_series(row, REQUEST_METRIC_COUNT)
             for name, row in file.replica_requests.items()
             if row.owner is not None
         }
@@ -199,12 +205,12 @@ def _put(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -
     series.put(slot, sample)
 
 
-def _oldest(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
+def _list_keys_to_evict(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
     """Return the keys to evict: all but the `MAX_DELETED_CONTAINERS` whose series end latest."""
     return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_DELETED_CONTAINERS]
 
 
-def _first_kept(slot: int, known: Collection[Series], most_samples: int) -> int:
+def _compute_first_kept_slot(slot: int, known: Collection[Series], most_samples: int) -> int:
     """Return the first slot to keep, so that the series hold about `most_samples` samples up to `slot`."""
     samples = sum(series.end - series.start + _SERIES_COST for series in known)
     if samples <= most_samples:
@@ -220,7 +226,7 @@ def _drop_before(all_series: dict[_Key, Series], slot: int) -> None:
             del all_series[key]
 
 
-def _stored(series: Series, owner: Owner | None = None) -> _Stored:
+def _serialize_series(series: Series, owner: Owner | None = None) -> _Stored:
     return _Stored(series.start, [figure.tobytes() for figure in series.figures], owner)
 
 
@@ -228,7 +234,7 @@ def _matches_query(query: UsageQuery, owner: Owner) -> bool:
     return not query.app or (owner.namespace, short(owner.app)) == (query.namespace, query.app)
 
 
-def _restored(row: _Stored, count: int = METRIC_COUNT) -> Series:
+def _deserialize_series(row: _Stored, count: int = METRIC_COUNT) -> Series:
     figures = tuple(array("f") for _ in range(count))
     for figure, data in zip(figures, row.figures, strict=False):
         figure.frombytes(data[: len(data) // 4 * 4])
@@ -249,14 +255,14 @@ class QueryIntervals:
         self._first = int(query.since_s // SLOT_S) // self._slots * self._slots
         self._count = count_intervals(query)
         # The first sample after a start has no rates.
-        self._with_rates = self._sampled(node, CPU)
-        self._with_memory = self._sampled(node, MEMORY)
+        self._with_rates = self._count_samples_per_interval(node, CPU)
+        self._with_memory = self._count_samples_per_interval(node, MEMORY)
 
     def has(self, series: Series) -> bool:
         """Return whether the series has samples in the queried intervals."""
         return series.end > self._first and series.start < self._first + self._count * self._slots
 
-    def means(self, group: Iterable[Series], requests: Iterable[Series] = ()) -> Usage:
+    def compute_mean_usage(self, group: Iterable[Series], requests: Iterable[Series] = ()) -> Usage:
         """Sum the container series in `group` and the series in `requests`, and return the means per interval."""
         usage = self._lists(list(group), METRIC_COUNT)
         led = self._lists(list(requests), REQUEST_METRIC_COUNT)
@@ -281,27 +287,30 @@ class QueryIntervals:
                 self._add(series, series.figures[number], sums, known)
             lists.append(
                 [
-                    _rounded(total / count) if is_known and count else None
+                    _round_to_float32_digits(total / count) if is_known and count else None
                     for total, count, is_known in zip(sums, sampled, known, strict=True)
                 ]
             )
         return lists
 
-    def _range(self, series: Series, step: int) -> slice:
+    def _get_interval_slice(self, series: Series, step: int) -> slice:
         """Return the slice of a series' arrays that belongs to interval number `step`."""
         begin = self._first + step * self._slots - series.start
         return slice(max(0, begin), max(0, begin + self._slots))
 
-    def _sampled(self, node: Series, number: int) -> list[int]:
+    def _count_samples_per_interval(self, node: Series, number: int) -> list[int]:
         """Count the node's samples of one metric in each interval."""
         figure = node.figures[number]
-        return [sum(not math.isnan(value) for value in figure[self._range(node, step)]) for step in range(self._count)]
+        return [
+            sum(not math.isnan(value) for value in figure[self._get_interval_slice(node, step)])
+            for step in range(self._count)
+        ]
 
     def _add(self, series: Series, figure: array[float], sums: list[float], known: list[bool]) -> None:
         first = max(0, (series.start - self._first) // self._slots)
         last = min(self._count, (series.end - self._first - 1) // self._slots + 1)
         for step in range(first, last):
-            values = figure[self._range(series, step)]
+            values = figure[self._get_interval_slice(series, step)]
             total = math.fsum(values)
             if math.isnan(total):
                 present = [value for value in values if not math.isnan(value)]
@@ -318,6 +327,6 @@ def count_intervals(query: UsageQuery) -> int:
     return int(query.until_s // step_s) - int(query.since_s // step_s) + 1
 
 
-def _rounded(value: float) -> float:
+def _round_to_float32_digits(value: float) -> float:
     """Round to 6 significant digits, the precision of the stored 32-bit floats."""
     return float(f"{value:.6g}")

@@ -72,14 +72,14 @@ def list_directory(root: Path, path: str) -> Directory:
         entries = []
         for _, name in heapq.nsmallest(MAX_ENTRIES, names):
             with suppress(FileNotFoundError):
-                entries.append(_describe(folder, name))
+                entries.append(_build_file_entry(folder, name))
     return Directory(entries, len(names))
 
 
 def open_file(root: Path, path: str) -> IO[bytes]:
     """Open a regular file for reading. Raises PathMissing, PathRefused and OSError."""
     with _open_parent(root, path) as (folder, name):
-        return os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb")
+        return os.fdopen(open_regular_file(folder, name, path, os.O_RDONLY), "rb")
 
 
 def write_file(
@@ -108,7 +108,7 @@ def write_file(
                     keep()
                     old = _check_version(folder, name, path, version)
                 if old is not None and in_place:
-                    _overwrite(open_regular(folder, name, path, os.O_WRONLY), new)
+                    _overwrite(open_regular_file(folder, name, path, os.O_WRONLY), new)
                 else:
                     owner = old or os.fstat(folder)
                     os.fchown(new.fileno(), owner.st_uid, owner.st_gid)
@@ -119,7 +119,7 @@ def write_file(
             with suppress(FileNotFoundError):
                 os.unlink(draft, dir_fd=folder)
         os.fsync(folder)
-        return _describe(folder, name)
+        return _build_file_entry(folder, name)
 
 
 def _overwrite(descriptor: int, new: IO[bytes]) -> None:
@@ -159,7 +159,7 @@ def _open_parent(root: Path, path: str) -> Iterator[tuple[int, str]]:
         yield folder, names[-1]
 
 
-def open_regular(folder: int, name: str, path: str, flags: int) -> int:
+def open_regular_file(folder: int, name: str, path: str, flags: int) -> int:
     """Open a regular file and return its descriptor.
 
     Opening a device or a pipe has side effects, so the file type is first checked through an `O_PATH` descriptor.
@@ -169,13 +169,13 @@ def open_regular(folder: int, name: str, path: str, flags: int) -> int:
     except FileNotFoundError:
         raise PathMissing(f"there is no {path!r}") from None
     try:
-        _require_regular(os.fstat(handle), path)
+        _require_regular_file(os.fstat(handle), path)
         return os.open(f"/proc/self/fd/{handle}", flags | os.O_CLOEXEC)
     finally:
         os.close(handle)
 
 
-def _require_regular(status: os.stat_result, path: str) -> None:
+def _require_regular_file(status: os.stat_result, path: str) -> None:
     if not stat.S_ISREG(status.st_mode):
         raise PathRefused(f"path: expected {path!r} to be a regular file, not a directory, a link or a device")
 
@@ -187,18 +187,18 @@ def _check_version(folder: int, name: str, path: str, version: str) -> os.stat_r
     except FileNotFoundError:
         status = None
     if status is not None:
-        _require_regular(status, path)
-    if version not in ("", ABSENT_VERSION if status is None else _name_version(status)):
+        _require_regular_file(status, path)
+    if version not in ("", ABSENT_VERSION if status is None else _make_version_string(status)):
         what = "exists already" if version == ABSENT_VERSION else "has changed since it was read"
         raise VolumeBusy(f"{path!r} {what}, and was not changed")
     return status
 
 
-def _name_version(status: os.stat_result) -> str:
+def _make_version_string(status: os.stat_result) -> str:
     return f"{status.st_ino:x}-{status.st_size:x}-{status.st_mtime_ns:x}"
 
 
-def _describe(folder: int, name: str) -> FileEntry:
+def _build_file_entry(folder: int, name: str) -> FileEntry:
     status = os.lstat(name, dir_fd=folder)
     is_link, mode = stat.S_ISLNK(status.st_mode), status.st_mode
     return FileEntry(
@@ -206,7 +206,7 @@ def _describe(folder: int, name: str) -> FileEntry:
         type="link" if is_link else "directory" if stat.S_ISDIR(mode) else "file" if stat.S_ISREG(mode) else "other",
         size=status.st_size,
         modified_s=status.st_mtime,
-        version=_name_version(status),
+        version=_make_version_string(status),
         target=_make_printable(os.readlink(name, dir_fd=folder)) if is_link else "",
     )
 

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from consensus.commands import ReportCopies
 from consensus.model.copy_record import CopyName, CopySize, FoundCopy, copy_id, is_pooled
 from consensus.model.volume import Volume
-from consensus.queries.volumes.copy_records import find_live_copy, records_copies
-from consensus.replica.background_proposals import try_command
+from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime import labels
@@ -28,12 +28,12 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
 from runtime.supervision.problems import record_problem
 from runtime.volumes.directories import remove_left_over
-from runtime.volumes.inventory import Findings, compare, is_former, report_of
+from runtime.volumes.inventory import InventoryDiff, belongs_to_earlier_volume, build_retained_copy_report, compare
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.mounting.uses import ALIVE
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.sizes import measure
-from runtime.volumes.sync.sync_base import migrate_base
+from runtime.volumes.sync.sync_base import migrate_sync_record
 
 log = structlog.get_logger()
 
@@ -90,10 +90,10 @@ class VolumeCleaner:
         volumes = {**await self._provider.list_plain(), **(pooled or {})}
         if self._inherited is None:
             self._inherited = frozenset(volumes)
-        await self._tidy(state, volumes)
+        await self._clean_up_interrupted_restores(state, volumes)
         await self._provider.apply_size_limits(pooled or {})
-        if not records_copies(state):
-            await self._clean_legacy(volumes)
+        if not tracks_volume_copies(state):
+            await self._remove_deleted_legacy_volumes(volumes)
             return
         findings = compare(
             state, volumes, cluster_id=self._provider.cluster_id, node_id=self._node_id, inherited=self._inherited
@@ -102,26 +102,26 @@ class VolumeCleaner:
             findings.absent = [copy for copy in findings.absent if not is_pooled(copy.engine_name)]
         await self._remove_discarded(findings)
         for claim in findings.claims:
-            await try_command(self._proposer, claim)
+            await try_propose(self._proposer, claim)
         # Report these before the sizes, which are slow to measure.
         for start in range(0, max(len(findings.present), len(findings.absent)), _MAX_COPIES_PER_REPORT):
             part = slice(start, start + _MAX_COPIES_PER_REPORT)
-            await try_command(
+            await try_propose(
                 self._proposer, ReportCopies(self._node_id, tuple(findings.present[part]), tuple(findings.absent[part]))
             )
-        await self._report_kept(findings.kept, volumes)
+        await self._report_retained_copies(findings.kept, volumes)
 
-    async def _remove_discarded(self, findings: Findings) -> None:
+    async def _remove_discarded(self, findings: InventoryDiff) -> None:
         """Delete the copies that the cluster has discarded, and add the results to `findings`."""
         for order in findings.discarded:
             if self._provider.state().discarded_copies.get(order.id) != order:
                 continue
             if order.moved and not self._provider.uses.is_unchanged_since_sent(order.volume, order.engine_name):
-                findings.kept.append(report_of(order, "moved"))
+                findings.kept.append(build_retained_copy_report(order, "moved"))
             elif not self.in_use[order.volume] and await self._remove(order.engine_name, order.volume):
                 findings.absent.append(CopyName(order.volume, order.engine_name))
 
-    async def _report_kept(self, kept: list[FoundCopy], volumes: Mapping[str, VolumeState]) -> None:
+    async def _report_retained_copies(self, kept: list[FoundCopy], volumes: Mapping[str, VolumeState]) -> None:
         now_s = trio.current_time()
         self._filled_until_s = {name: end_s for name, end_s in self._filled_until_s.items() if end_s > now_s}
         recorded = self._provider.state().kept_copies
@@ -138,7 +138,7 @@ class VolumeCleaner:
             is_reported = row is not None and row.found and row.node_id == self._node_id
             size = await self._size(volumes[copy.engine_name], again=not is_reported)
             if row is None or not is_reported or row.size != size:
-                await try_command(self._proposer, ReportCopies(self._node_id, found=(replace(copy, size=size),)))
+                await try_propose(self._proposer, ReportCopies(self._node_id, found=(replace(copy, size=size),)))
 
     async def _size(self, found: VolumeState, *, again: bool) -> CopySize | None:
         """Return a copy's size, measuring it only once unless `again` is set.
@@ -160,10 +160,10 @@ class VolumeCleaner:
             name = found.labels.get(labels.VOLUME)
             if name is not None and found.on_demand:
                 volume = self._provider.find(name)
-                if volume is None or not volume.is_remote or is_former(volume, found):
+                if volume is None or not volume.is_remote or belongs_to_earlier_volume(volume, found):
                     await self._remove(found.name, name)
 
-    async def _clean_legacy(self, volumes: Mapping[str, VolumeState]) -> None:
+    async def _remove_deleted_legacy_volumes(self, volumes: Mapping[str, VolumeState]) -> None:
         """Remove the data of deleted volumes below feature level 4, where the state has no deletion requests.
 
         If a volume that this daemon has seen on its node disappears from the state, a user has deleted it. All other
@@ -200,7 +200,7 @@ class VolumeCleaner:
         log.info("volume_removed", volume=name, engine_name=engine_name)
         return True
 
-    async def _tidy(self, state: State, volumes: Mapping[str, VolumeState]) -> None:
+    async def _clean_up_interrupted_restores(self, state: State, volumes: Mapping[str, VolumeState]) -> None:
         """Clean up after an interrupted restore, once per volume after each daemon start."""
         self._tidied &= volumes.keys()
         for found in volumes.values():
@@ -216,7 +216,7 @@ class VolumeCleaner:
             self.in_use[name] += 1
             try:
                 await trio.to_thread.run_sync(remove_left_over, directory)
-                await trio.to_thread.run_sync(migrate_base, directory)
+                await trio.to_thread.run_sync(migrate_sync_record, directory)
             except OSError as error:
                 log.warning("volume_not_tidied", volume=name, reason=str(error))
             finally:

@@ -23,9 +23,9 @@ from consensus import clock
 from consensus.clock_steps import TOLERANCE_S
 from consensus.commands import ReportReversion
 from consensus.model.copy_record import copy_id, is_pooled
-from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.backups.recovery import describe_missing_data
 from consensus.queries.backups.undo import describe_retention
-from consensus.queries.volumes.copy_records import find_live_copy, records_copies
+from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
 from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
@@ -53,7 +53,7 @@ from runtime.volumes.results import (
 from runtime.volumes.sync.folder_guard import FolderGuard
 from runtime.volumes.sync.folder_plan import SyncReport
 from runtime.volumes.sync.folder_sync import sync_folder
-from runtime.volumes.sync.sync_base import read_base, write_base
+from runtime.volumes.sync.sync_base import read_sync_record, write_base
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 log = structlog.get_logger()
@@ -183,7 +183,7 @@ class VolumeData:
                         log.warning("backup_snapshot_not_removed", volume=name, reason=str(error))
 
     @asynccontextmanager
-    async def holding_still(self, name: str) -> AsyncIterator[None]:
+    async def block_new_writers(self, name: str) -> AsyncIterator[None]:
         """Block new containers, restores and syncs from changing the volume while a move reads it.
 
         Containers that are already running continue, and so do backups.
@@ -203,7 +203,7 @@ class VolumeData:
         The archive is unpacked into a new copy, so the current data stays intact. `base` is the folder sync record that
         belongs to the archived contents.
         """
-        async with self._replacing(name), self._target(name, like=name) as (directory, new):
+        async with self._lock_for_replacement(name), self._target(name, like=name) as (directory, new):
             with disk_errors(name):
                 fill = partial(read_archive, read=cast(IO[bytes], ThreadReader(pieces)))
                 done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
@@ -226,8 +226,8 @@ class VolumeData:
         if source is not None and not await _can_snapshot(like, source):
             raise VolumeUnsupported(f"no snapshot of volume {like!r} can be taken")
         new = self._provider.new_name(name, pooled=self._belongs_in_pool(name, like))
-        async with self._create_copy(name, new):
-            with self._engine_errors():
+        async with self._guard_new_copy(name, new):
+            with self._translate_engine_errors():
                 if source is None:
                     created = await self._provider.create_copy(name, new, like=like)
                 else:
@@ -251,13 +251,13 @@ class VolumeData:
         """
         source = await self.locate(origin) if origin and is_pooled(engine_name) else None
         is_snapshot = source is not None and await _can_snapshot(origin, source)
-        created = None if is_resumable is None else await self.find_staged(engine_name)
+        created = None if is_resumable is None else await self.find_staging_copy(engine_name)
 
         def is_kept() -> bool:
             return created is not None and is_resumable is not None and is_resumable(Path(created.path))
 
-        async with self._create_copy(name, engine_name, is_kept):
-            with self._engine_errors():
+        async with self._guard_new_copy(name, engine_name, is_kept):
+            with self._translate_engine_errors():
                 if source is not None and is_snapshot:
                     created = await self._provider.create_from(name, engine_name, Path(source.path), like=name)
                 elif created is None:
@@ -267,9 +267,9 @@ class VolumeData:
             with disk_errors(name):
                 await trio.to_thread.run_sync(btrfs.sync, directory)
 
-    async def find_staged(self, engine_name: str) -> VolumeState | None:
+    async def find_staging_copy(self, engine_name: str) -> VolumeState | None:
         """Return a copy that `staging` has created, if it still exists."""
-        with self._engine_errors():
+        with self._translate_engine_errors():
             copies = await (self._provider.list_pooled() if is_pooled(engine_name) else self._provider.list_plain())
         return (copies or {}).get(engine_name)
 
@@ -287,15 +287,15 @@ class VolumeData:
             await trio.to_thread.run_sync(read_archive, self._directory(name, copy), read)
 
     @asynccontextmanager
-    async def holding_unused(self, name: str) -> AsyncIterator[VolumeState]:
+    async def lock_unused_volume(self, name: str) -> AsyncIterator[VolumeState]:
         """Yield the live copy, ensuring that no container uses it for the duration of the block."""
-        async with self.holding_still(name):
+        async with self.block_new_writers(name):
             await self._provider.uses.require_unused(name)
             yield await self.locate(name)
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Apply the edits from a client's folder to the volume, which may be in use. See `folder_sync`."""
-        async with self._guarding(name, is_write=not dry_run) as (directory, guard):
+        async with self._open_for_folder_sync(name, is_write=not dry_run) as (directory, guard):
             read, volume = cast(IO[bytes], ThreadReader(pieces)), self._provider.find(name)
             # If the creation time came from a clock that was ahead, containers' writes would seem older than the
             # volume.
@@ -307,7 +307,7 @@ class VolumeData:
 
     async def undo_sync(self, name: str, pieces: AsyncIterator[bytes]) -> None:
         """Roll back a folder sync from an archive of the files that it replaced. This recreates the containers."""
-        async with self._guarding(name, is_write=True) as (directory, guard):
+        async with self._open_for_folder_sync(name, is_write=True) as (directory, guard):
 
             def undo() -> None:
                 with staging_beside(directory) as staging:
@@ -317,9 +317,9 @@ class VolumeData:
             await trio.to_thread.run_sync(undo)
 
     @asynccontextmanager
-    async def _guarding(self, name: str, *, is_write: bool) -> AsyncIterator[tuple[Path, FolderGuard]]:
+    async def _open_for_folder_sync(self, name: str, *, is_write: bool) -> AsyncIterator[tuple[Path, FolderGuard]]:
         uses = self._provider.uses
-        with uses.syncing(name), self._read_lock(name), disk_errors(name), self._engine_errors():
+        with uses.syncing(name), self._read_lock(name), disk_errors(name), self._translate_engine_errors():
             if uses.is_replacing(name):
                 raise VolumeBusy(f"volume {name!r} is being moved: try again")
             found = await self.locate(name)
@@ -329,9 +329,9 @@ class VolumeData:
                 keep = partial(self._make_undo_copy, name)
                 yield Path(found.path), FolderGuard(self._engine, self._provider, name, found, keep, stack)
 
-    async def _keep_before_upload(self, name: str, path: str) -> str:
+    async def _make_undo_copy_for_upload(self, name: str, path: str) -> str:
         found = await self._find(name)
-        with self._engine_errors():
+        with self._translate_engine_errors():
             lack = await self._undo_copies.explain_no_undo_copy(found, is_load=False, is_routine=True)
         if lack or (volume := self._provider.find(name)) is None:
             return f"the replaced files are not kept: {lack}"
@@ -370,15 +370,15 @@ class VolumeData:
 
         def keep() -> None:
             nonlocal remark
-            remark = trio.from_thread.run(self._keep_before_upload, name, path)
+            remark = trio.from_thread.run(self._make_undo_copy_for_upload, name, path)
 
-        async with self.editing(name) as directory:
+        async with self.open_for_editing(name) as directory:
             read = cast(IO[bytes], ThreadReader(pieces))
             write = partial(browsing.write_file, directory, path, read, version=version, in_place=in_place, keep=keep)
             return await trio.to_thread.run_sync(write), remark
 
     @asynccontextmanager
-    async def editing(self, name: str) -> AsyncIterator[Path]:
+    async def open_for_editing(self, name: str) -> AsyncIterator[Path]:
         """Yield the volume's directory for writing individual files while containers may be using it."""
         if self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
@@ -395,7 +395,7 @@ class VolumeData:
         """Return the record of the volume's last folder sync, or None if it was never synced."""
         directory = self._directory(name, await self._find(name))
         with disk_errors(name):
-            return await trio.to_thread.run_sync(read_base, directory)
+            return await trio.to_thread.run_sync(read_sync_record, directory)
 
     async def explain_no_undo_copy(self, name: str) -> str:
         """Return why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
@@ -404,7 +404,7 @@ class VolumeData:
             self._directory(name, found)
         except VolumeUnsupported as error:
             return str(error)
-        with disk_errors(name), self._engine_errors():
+        with disk_errors(name), self._translate_engine_errors():
             return await self._undo_copies.explain_no_undo_copy(found, is_load=True)
 
     async def keep(self, name: str, cause: str) -> str:
@@ -421,8 +421,8 @@ class VolumeData:
         found = await self._find(name)
         new = self._provider.new_name(name, pooled=is_pooled(found.name) and fill is None)
         with self._read_lock(name):
-            async with self._create_copy(name, new):
-                with disk_errors(name), self._engine_errors():
+            async with self._guard_new_copy(name, new):
+                with disk_errors(name), self._translate_engine_errors():
                     if fill is not None:
                         created = await self._provider.create_copy(name, new, like=name)
                         await trio.to_thread.run_sync(fill, Path(created.path))
@@ -443,7 +443,7 @@ class VolumeData:
 
         if await _can_snapshot(source, found):
             return await self._clone(source, origin, name, like)
-        async with self._replacing(name, source), self._target(name, like=like) as (directory, new):
+        async with self._lock_for_replacement(name, source), self._target(name, like=like) as (directory, new):
             with disk_errors(name):
                 await trio.to_thread.run_sync(replace_contents, directory, fill)
                 await trio.to_thread.run_sync(write_base, directory, await self.read_sync_base(source))
@@ -453,8 +453,8 @@ class VolumeData:
     async def _clone(self, source: str, subvolume: Path, name: str, like: str) -> ArrivedData:
         """Create a new copy of volume `name` as a snapshot of the subvolume of `source`."""
         new = self._provider.new_name(name, pooled=True)
-        async with self._replacing(name, source), self._create_copy(name, new):
-            with self._engine_errors():
+        async with self._lock_for_replacement(name, source), self._guard_new_copy(name, new):
+            with self._translate_engine_errors():
                 created = await self._provider.create_from(name, new, subvolume, like=like)
             with disk_errors(name):
                 done = await trio.to_thread.run_sync(contents, Path(created.path))
@@ -462,7 +462,7 @@ class VolumeData:
 
     async def _find(self, name: str, engine_name: str = "") -> VolumeState:
         """Return the copy `engine_name` if given, otherwise the volume's live copy."""
-        with self._engine_errors():
+        with self._translate_engine_errors():
             if engine_name:
                 found = await self._provider.find_copy(engine_name)
             else:
@@ -473,7 +473,7 @@ class VolumeData:
         volume, copy = state.volumes.get(name), find_live_copy(state, name, self._node_id)
         if engine_name or volume is None or copy is None or copy.status == "new":
             raise VolumeNotHere(f"volume {name!r} has no data on node {self._node_id}")
-        raise VolumeNotHere(describe_missing(state, volume, self._node_id))
+        raise VolumeNotHere(describe_missing_data(state, volume, self._node_id))
 
     @asynccontextmanager
     async def _target(self, name: str, *, like: str) -> AsyncIterator[tuple[Path, str]]:
@@ -481,17 +481,17 @@ class VolumeData:
 
         Below feature level 4, the name is "": a node then has only one copy per volume, whose contents are replaced.
         """
-        if not records_copies(self._provider.state()):
+        if not tracks_volume_copies(self._provider.state()):
             volume = self._provider.find(name)
-            with self._engine_errors():
+            with self._translate_engine_errors():
                 if volume is None or volume.node_id != self._node_id:
-                    await self._refuse_stale(name, await self._provider.existing(name))
-                found = await self._provider.engine_volume(name)
+                    await self._require_no_earlier_copy(name, await self._provider.existing(name))
+                found = await self._provider.ensure_engine_volume(name)
             yield self._directory(name, found), ""
             return
         new = self._provider.new_name(name, pooled=self._belongs_in_pool(name, like))
-        async with self._create_copy(name, new):
-            with self._engine_errors():
+        async with self._guard_new_copy(name, new):
+            with self._translate_engine_errors():
                 found = await self._provider.create_copy(name, new, like=like)
             yield self._directory(name, found), new
 
@@ -504,7 +504,7 @@ class VolumeData:
         return is_wanted and can_have_pool(state, self._node_id)
 
     @asynccontextmanager
-    async def _create_copy(
+    async def _guard_new_copy(
         self, name: str, engine_name: str, is_kept: Callable[[], bool] = lambda: False
     ) -> AsyncIterator[None]:
         """Wrap the creation and filling of a new copy. On failure, remove it unless `is_kept` returns true."""
@@ -518,7 +518,7 @@ class VolumeData:
         finally:
             self._cleaner.filled(engine_name)
 
-    async def _refuse_stale(self, name: str, found: VolumeState | None) -> None:
+    async def _require_no_earlier_copy(self, name: str, found: VolumeState | None) -> None:
         """Raise VolumeBusy if this node has a non-empty earlier copy of the volume.
 
         Below feature level 4, a node has one copy per name, so new data would overwrite the earlier copy.
@@ -541,7 +541,7 @@ class VolumeData:
                 log.info("unfilled_copy_not_removed", volume=name, reason=str(error))
 
     @contextmanager
-    def _engine_errors(self) -> Iterator[None]:
+    def _translate_engine_errors(self) -> Iterator[None]:
         try:
             yield
         except PoolFailed as error:
@@ -583,7 +583,7 @@ class VolumeData:
                 self._changing.discard(name)
 
     @asynccontextmanager
-    async def _replacing(self, name: str, *sources: str) -> AsyncIterator[None]:
+    async def _lock_for_replacement(self, name: str, *sources: str) -> AsyncIterator[None]:
         uses = self._provider.uses
         with ExitStack() as stack:
             stack.enter_context(self._write_lock(name))

@@ -4,7 +4,7 @@ The new directory is filled next to the old one, and the two are then swapped (r
 therefore leaves the volume with either its old or its new contents, never a mixture.
 
 A directory with its own quota cannot be swapped. Its contents are copied aside before it is overwritten, and
-`undo_interrupted` restores them after a crash.
+`undo_interrupted_overwrite` restores them after a crash.
 
 The functions block, so call them in a worker thread.
 """
@@ -43,8 +43,8 @@ def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
     If `fill` raises, `directory` is unchanged. Raises OSError.
     """
     remove_left_over(directory)
-    undo_interrupted(directory)
-    new = _new_like(directory)
+    undo_interrupted_overwrite(directory)
+    new = _create_sibling_of_same_kind(directory)
     try:
         # Third-party archives may have no entry for the root directory itself.
         apply_metadata(str(new), directory.stat(), {})
@@ -63,13 +63,13 @@ def is_interrupted(directory: Path) -> bool:
     return os.path.exists(directory.parent / _UNDO_DIRECTORY)
 
 
-def undo_interrupted(directory: Path) -> None:
+def undo_interrupted_overwrite(directory: Path) -> None:
     """Restore the old contents if a daemon was killed while overwriting them. Raises OSError.
 
     Call it before anything reads or mounts `directory`.
     """
     if is_interrupted(directory):
-        with _locked(directory):
+        with _lock_parent_directory(directory):
             if is_interrupted(directory):
                 _undo(directory)
 
@@ -87,7 +87,7 @@ def remove_left_over(directory: Path) -> None:
 def staging_beside(directory: Path) -> Iterator[Path]:
     """Yield a new, empty directory on the disk of `directory`, and remove it afterwards. Raises OSError."""
     remove_left_over(directory)
-    private = _new_beside(directory)
+    private = _create_sibling_temp_dir(directory)
     try:
         # Use a subdirectory, because unpacking an archive sets the owner and permissions of its target directory.
         (private / "files").mkdir()
@@ -116,11 +116,11 @@ def _swap_in(new: Path, directory: Path) -> None:
 
 def _copy_over(new: Path, directory: Path) -> None:
     """Overwrite `directory` with a copy of `new`. On failure, such as a full quota, restore the old contents."""
-    before = _new_beside(directory)
+    before = _create_sibling_temp_dir(directory)
     try:
         copy_contents(directory, before)
         os.sync()
-        with _locked(directory):
+        with _lock_parent_directory(directory):
             before.rename(directory.parent / _UNDO_DIRECTORY)
             durable.sync_directory(directory.parent)
             try:
@@ -148,32 +148,32 @@ def _undo(directory: Path) -> None:
 
 def _drop_undo(directory: Path) -> None:
     """Delete the undo copy, renaming it first so that a partly deleted copy is never restored."""
-    dropped = (directory.parent / _UNDO_DIRECTORY).rename(_name_beside(directory))
+    dropped = (directory.parent / _UNDO_DIRECTORY).rename(_make_sibling_temp_path(directory))
     durable.sync_directory(directory.parent)
     remove_tree(dropped)
 
 
-def _name_beside(directory: Path) -> Path:
+def _make_sibling_temp_path(directory: Path) -> Path:
     return directory.parent / f"{_PREFIX}{secrets.token_hex(4)}"
 
 
-def _new_beside(directory: Path) -> Path:
-    new = _name_beside(directory)
+def _create_sibling_temp_dir(directory: Path) -> Path:
+    new = _make_sibling_temp_path(directory)
     new.mkdir(mode=0o700)
     return new
 
 
-def _new_like(directory: Path) -> Path:
+def _create_sibling_of_same_kind(directory: Path) -> Path:
     """Create an empty sibling of `directory`. For a btrfs subvolume, create a subvolume with the same limit."""
     if not btrfs.is_subvolume(directory):
-        return _new_beside(directory)
-    new = _name_beside(directory)
+        return _create_sibling_temp_dir(directory)
+    new = _make_sibling_temp_path(directory)
     btrfs.create_subvolume(new)
-    _copy_limit(directory, new)
+    _copy_quota_limit(directory, new)
     return new
 
 
-def _copy_limit(subvolume: Path, new: Path) -> None:
+def _copy_quota_limit(subvolume: Path, new: Path) -> None:
     if (usage := quotas.read_usage(subvolume)) is not None:
         quotas.set_limit(new, usage.limit_bytes)
 
@@ -186,7 +186,7 @@ def _remove(path: Path) -> None:
 
 
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def _lock_parent_directory(directory: Path) -> Iterator[None]:
     """Hold a lock that keeps other threads from undoing a replacement or an undo that is in progress."""
     descriptor = os.open(directory.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:

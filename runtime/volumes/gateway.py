@@ -183,13 +183,13 @@ class VolumeGateway:
         nodes.serve(POOL_CAPACITY, lambda _: local.measure_pool_capacity())
         nodes.serve(COPY, lambda request: local.copy(request.source, request.name))
         nodes.serve(EXPLAIN_NO_UNDO_COPY, local.explain_no_undo_copy)
-        nodes.serve_streaming(SYNC_BASE, self._send_base)
-        nodes.serve(FETCH, self._fetch)
+        nodes.serve_streaming(SYNC_BASE, self._send_sync_record)
+        nodes.serve(FETCH, self._fetch_volume_from_node)
         nodes.serve(ARRIVED, _ignore_arrival)
         nodes.serve(LIST_STORED_BACKUPS, backups.stored)
         nodes.serve(RESTORE_STORED, lambda request: backups.restore(request.schedule, request.backup, request.volume))
         nodes.serve_streaming(READ_STORED, lambda request: backups.download(request.schedule, request.backup))
-        nodes.serve_streaming(BACKUP, self._pack)
+        nodes.serve_streaming(BACKUP, self._serve_backup)
         nodes.serve_streaming(RESTORE, local.restore)
         nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))
         nodes.serve(UNDO_SYNC, self._undo_sync)
@@ -206,17 +206,17 @@ class VolumeGateway:
         async with self.backup(request.node_id, request.name, "zstd", kept=request.engine_name) as pieces:
             await self._local.undo_sync(request.name, pieces)
 
-    def _pack(self, request: BackupRequest) -> Download:
+    def _serve_backup(self, request: BackupRequest) -> Download:
         return self._local.backup(request.name, request.compression, moving=request.moving, kept=request.kept)
 
-    async def _fetch(self, request: FetchRequest) -> ArrivedData:
+    async def _fetch_volume_from_node(self, request: FetchRequest) -> ArrivedData:
         wanted = BackupRequest(request.snapshot or request.name, "zstd", moving=not request.snapshot)
         base = await self._fetch_base(request.node_id, wanted.name)
         async with self._nodes.call_streaming(request.node_id, BACKUP, wanted) as pieces:
             return await self._local.restore(request.name, pieces, base)
 
     @asynccontextmanager
-    async def _send_base(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def _send_sync_record(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         base = await self._local.read_sync_base(name) or b""
         async with aclosing(
             iterate_in_thread(base[at : at + CHUNK_BYTES] for at in range(0, len(base), CHUNK_BYTES))

@@ -30,7 +30,7 @@ IDENTIFIED_LABEL = "hivemind.volume-identified"
 """Engine volume label, always ``yes``, on copies that were created for a cluster record. Their names are unique."""
 
 
-class Findings(Struct, kw_only=True):
+class InventoryDiff(Struct, kw_only=True):
     """The result of the comparison: what the node must do, and what it must report to the cluster.
 
     Attributes:
@@ -49,7 +49,7 @@ class Findings(Struct, kw_only=True):
 
 def compare(
     state: State, volumes: Mapping[str, VolumeState], *, cluster_id: str, node_id: str, inherited: Collection[str]
-) -> Findings:
+) -> InventoryDiff:
     """Compare the cluster's records of copies with the engine's volumes.
 
     Args:
@@ -57,7 +57,7 @@ def compare(
         volumes: the engine volumes that hold local volume data of any node or cluster, by engine name.
         inherited: the names of the engine volumes that existed when the daemon started.
     """
-    findings = Findings()
+    findings = InventoryDiff()
     used = {each.engine_name for row in list_open_restores(state) for each in row.staged_volumes}
     for adoption in (row.adoption for row in list_adopting_deploys(state, node_id) if not is_abandoned(row)):
         used.update(each.engine_name for each in (adoption.volumes if adoption and adoption.is_copying else ()))
@@ -88,11 +88,11 @@ def compare(
         elif isinstance(known, DiscardedCopy):
             findings.discarded.append(known)
         else:
-            findings.kept.append(report_of(known, known.reason))
+            findings.kept.append(build_retained_copy_report(known, known.reason))
     return findings
 
 
-def report_of(copy: KeptCopy | DiscardedCopy, reason: KeptReason) -> FoundCopy:
+def build_retained_copy_report(copy: KeptCopy | DiscardedCopy, reason: KeptReason) -> FoundCopy:
     """Build the report that this node retains a copy that the cluster has already recorded."""
     return FoundCopy(volume=copy.volume, namespace=copy.namespace, engine_name=copy.engine_name, reason=reason)
 
@@ -104,16 +104,18 @@ def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
         return False
     if find_live_copy(state, volume.name, node_id) is not None:
         return False
-    return volume.node_id == node_id or (not is_former(volume, found) and _is_on_each_node(state, volume.name))
+    return volume.node_id == node_id or (
+        not belongs_to_earlier_volume(volume, found) and _is_mounted_by_global_app(state, volume.name)
+    )
 
 
-def is_former(volume: Volume, found: VolumeState) -> bool:
+def belongs_to_earlier_volume(volume: Volume, found: VolumeState) -> bool:
     """Return whether `found` was created for an earlier volume with the same name as `volume`."""
     return found.labels.get(CREATED_LABEL, repr(volume.created_at_s)) != repr(volume.created_at_s)
 
 
-def _is_on_each_node(state: State, name: str) -> bool:
-    specs = (state.apps[app].spec for app in state.get_members(lookups.APPS_BY_TRAIT, "global"))
+def _is_mounted_by_global_app(state: State, name: str) -> bool:
+    specs = (state.apps[app].spec for app in state.get_indexed_keys(lookups.APPS_BY_TRAIT, "global"))
     return any(mount.may_refer_to(name) for spec in specs for mount in spec.all_volumes)
 
 

@@ -75,7 +75,7 @@ class VolumeSpace:
             if self._pool is not None and paths and paths[0].is_relative_to(self._pool.root):
                 self.disks[name] = _measure_pooled(self._pool, paths[0])
             elif volume is None or volume.type == "local":
-                self.disks[name] = _measure_first(paths, mounted=False)
+                self.disks[name] = _measure_first_usable_path(paths, mounted=False)
             elif name not in self._asked:
                 self._asked.add(name)
                 nursery.start_soon(self._measure_in_thread, name, paths, volume.is_remote)
@@ -83,7 +83,9 @@ class VolumeSpace:
     async def _measure_in_thread(self, name: str, paths: list[Path], mounted: bool) -> None:
         try:
             self.disks[name] = await trio.to_thread.run_sync(
-                lambda: _measure_first(paths, mounted=mounted), abandon_on_cancel=True, limiter=self._threads
+                lambda: _measure_first_usable_path(paths, mounted=mounted),
+                abandon_on_cancel=True,
+                limiter=self._threads,
             )
         finally:
             self._asked.discard(name)
@@ -114,7 +116,7 @@ def _measure_pooled(pool: StoragePool, subvolume: Path) -> Disk | None:
     return min(limited, disk, key=lambda each: each.room)
 
 
-def _measure_first(paths: list[Path], *, mounted: bool) -> Disk | None:
+def _measure_first_usable_path(paths: list[Path], *, mounted: bool) -> Disk | None:
     """Measure the first path that has a size. With `mounted`, a path counts only while it is a mount point."""
     for path in paths:
         try:

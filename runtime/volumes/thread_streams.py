@@ -10,7 +10,7 @@ from typing import IO, Any
 
 import trio
 
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 _MAX_QUEUED_CHUNKS = 4
 _BUFFER_BYTES = 64 * 1024
@@ -83,7 +83,7 @@ async def produce_in_thread(
         await trio.to_thread.run_sync(produce, lambda piece: trio.from_thread.run(send.send, piece))
         send.close()
 
-    async with open_plain_nursery() as nursery:
+    async with open_first_error_nursery() as nursery:
         nursery.start_soon(run)
         yield receive
         nursery.cancel_scope.cancel()

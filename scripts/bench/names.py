@@ -30,7 +30,7 @@ import trio  # noqa: E402
 
 from runtime.network.dns.resolv_conf import ResolvConf  # noqa: E402
 from runtime.network.dns.server import Resolver  # noqa: E402
-from runtime.network.dns.upstream import Upstream  # noqa: E402
+from runtime.network.dns.upstream import UpstreamResolvers  # noqa: E402
 from scripts.bench.requirements import require_programs  # noqa: E402
 from tests.runtime.network.dns.cluster import Cluster  # noqa: E402
 from tests.support.waiting import wait_until  # noqa: E402
@@ -51,7 +51,7 @@ def cluster() -> Cluster:
 def serve(port: int) -> None:
     async def run() -> None:
         dead: frozenset[str] = frozenset()
-        resolver = Resolver(cluster().fsm, dead=lambda: dead, upstream=Upstream(ResolvConf))
+        resolver = Resolver(cluster().fsm, dead=lambda: dead, upstream=UpstreamResolvers(ResolvConf))
         await resolver.run(HOST, port=port)
 
     trio.run(run)

@@ -31,7 +31,7 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.nft import Nft
-from runtime.network.nft.ruleset import Command, Ruleset, changes, replace_table
+from runtime.network.nft.ruleset import Command, Ruleset, diff_rulesets, replace_table
 from scripts.bench.requirements import require_programs, require_root
 from tests.consensus.making import CLUSTER
 
@@ -84,7 +84,7 @@ def change_times_s(compiler: RulesetCompiler, state: State, ruleset: Ruleset) ->
         began_s = time.perf_counter()
         wanted = compiler.update(state, {"app-1"}, {})
         assert wanted is not None
-        to_kernel(changes(ruleset, wanted))
+        to_kernel(diff_rulesets(ruleset, wanted))
         times_s.append(time.perf_counter() - began_s)
         ruleset = wanted
     return times_s

@@ -42,7 +42,7 @@ import trio
 from consensus.model.recovery_point import make_point_id
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, compute_id
-from runtime.backups.repository.restic.packs import Blob, IndexFile, PackList, measure_pack
+from runtime.backups.repository.restic.packs import Blob, IndexFile, PackList, compute_pack_size
 from runtime.backups.repository.restic.store import ResticStore
 from runtime.volumes.backups.increment_format import SETTLED_S
 from runtime.volumes.backups.location import DirectoryLocation
@@ -247,7 +247,7 @@ def write_synthetic_index(repository: Path, key: bytes, packs: int) -> None:
         (repository / path / "index" / compute_id(sealed)).write_bytes(sealed)
         (pack := repository / path / "data" / listed.id[:2] / listed.id).parent.mkdir(exist_ok=True)
         with pack.open("wb") as file:
-            file.truncate(measure_pack(blobs))
+            file.truncate(compute_pack_size(blobs))
 
 
 def compare_index(folder: Path, gigabytes: int, rounds: int) -> None:

@@ -22,7 +22,7 @@ import trio
 import hivemind.node.host.engine
 from hivemind.cli.main import main
 from hivemind.node.daemon import Daemon
-from hivemind.observability.loop_lag import LagReport, LoopLag
+from hivemind.observability.loop_lag import LagReport, LoopLagMonitor
 from tests.support.cluster import Node
 from tests.support.waiting import wait_until
 
@@ -53,7 +53,7 @@ def _ask(node: Node, number: signal.Signals) -> bytes:
     return answer.read_bytes()
 
 
-async def _answer_signals(lag: LoopLag, folder: Path) -> None:
+async def _answer_signals(lag: LoopLagMonitor, folder: Path) -> None:
     part, profile = folder / f"{_ANSWER}.part", None
     with trio.open_signal_receiver(signal.SIGUSR1, signal.SIGUSR2) as signals:
         async for number in signals:
@@ -65,7 +65,7 @@ async def _answer_signals(lag: LoopLag, folder: Path) -> None:
                 profile.dump_stats(part)
                 profile = None
             part.rename(folder / _ANSWER)
-            LoopLag.__init__(lag)
+            LoopLagMonitor.__init__(lag)
             lag.begin()
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from api.http.parameter import NAMESPACE, Parameter
-from api.resources.names import map_named_variables
+from api.resources.names import map_path_variable_tables
 from api.resources.route import Route
 from scripts.clients.go_types import HEADER as GO_HEADER
 from scripts.clients.models import HEADER
@@ -38,7 +38,9 @@ def go_named_paths(routes: Iterable[Route[Any]]) -> str:
 def _named_paths(routes: Iterable[Route[Any]]) -> tuple[Sequence[str], Sequence[str]]:
     nouns, others, without = set(), set(), set()
     for route in routes:
-        if map_named_variables(route.path) or ("{" in route.path and NAMESPACE.name in map(_name, route.parameters)):
+        if map_path_variable_tables(route.path) or (
+            "{" in route.path and NAMESPACE.name in map(_name, route.parameters)
+        ):
             nouns.add(route.path.partition("/{")[0])
         elif "{" not in route.path and (route.takes_namespace or _lists_namespaces(route)):
             others.add(route.path)

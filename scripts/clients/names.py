@@ -49,7 +49,7 @@ from api.views.backup import BackupScheduleDetail, S3Body, ScheduleBody
 from api.views.container import HealthView, MountView
 from api.views.deployment import DeploymentDetail, DeploymentItem, HookItem
 from api.views.job import JobDetail, RunDetail
-from api.views.node import ConditionView, _Node
+from api.views.node import ConditionView, _CommonNodeFields
 from api.views.service import EndpointDetail, ServiceDetail
 from api.views.volume import VolumeItem
 from consensus.model.app_spec import AppSpec
@@ -99,7 +99,7 @@ _BOTH: Names = {
     LeaderAnswer: "LeaderChanged",
     HealthView: "ContainerHealth",
     ConditionView: "NodeCondition",
-    _Node: "NodeFacts",
+    _CommonNodeFields: "NodeFacts",
     AuditItem: "AuditRecord",
     JobAnswer: "JobAnswer",
     HookItem: "HookRun",
@@ -168,7 +168,7 @@ PYTHON: Names = {
     RestartView: "Restart",
     ErrorBody: "OperationError",
     EventItem: "RememberedEvent",
-    _Node: "_NodeFacts",
+    _CommonNodeFields: "_NodeFacts",
     health.HistoryEntry: "HealthCheckResult",
     auth.KeyItem: "ApiKey",
     auth.KeyAnswer: "ApiKey",

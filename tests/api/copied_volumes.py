@@ -6,12 +6,12 @@ from typing import Any
 
 from consensus import commands
 from consensus.commands.volume_group import GroupPlan
-from consensus.model.copy_record import CopyName, copy_id, unique_name
+from consensus.model.copy_record import CopyName, copy_id, make_unique_engine_name
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
-from runtime.volumes.inventory import report_of
+from runtime.volumes.inventory import build_retained_copy_report
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.api.conftest import NOW_S, World
 
@@ -34,9 +34,9 @@ class CopyWorld(World):
         namespace = key.rpartition("/")[0] or "default"
         volume = Volume(name=key, namespace=namespace, node_id="node-1", created_at_s=NOW_S)
         await self.do(commands.CreateVolume(volume, policy=VolumePolicy(volume=key, **policy) if policy else None))
-        await self.do(commands.ReportCopies("node-1", present=(self.name_copy(key),)))
+        await self.do(commands.ReportCopies("node-1", present=(self.choose_copy_name(key),)))
 
-    def name_copy(self, key: str) -> CopyName:
+    def choose_copy_name(self, key: str) -> CopyName:
         return CopyName(key, self.fsm.state.live_copies[f"{key}@node-1"].engine_name)
 
     async def copy(self, *keys: str, mirrors: tuple[str, ...] = ("node-2",), unfenced: str = "", **policy: Any) -> None:
@@ -73,7 +73,7 @@ class CopyWorld(World):
     async def finish_failover(self, key: str, node_id: str, **fields: Any) -> None:
         group = self.find_group(key)
         assert group.failover is not None
-        names = {name: unique_name("c1", node_id, name, "promoted", pooled=True) for name in group.keys}
+        names = {name: make_unique_engine_name("c1", node_id, name, "promoted", pooled=True) for name in group.keys}
         promotion = Promotion(former=group.writer, node_id=node_id, data_at_s=NOW_S - 1, lag_s=1.0, most_lost_s=11.0)
         await self.do(
             commands.FinishFailover(group.id, group.failover.id, group.failover.ordered, names, promotion, **fields)
@@ -81,14 +81,18 @@ class CopyWorld(World):
 
     async def fail_over_and_return(self, *keys: str) -> list[str]:
         """Fail the groups of volumes over to node-2, and return the ids of the copies that node-1 reports when back."""
-        names = [self.name_copy(key) for key in keys]
+        names = [self.choose_copy_name(key) for key in keys]
         await self.lose("node-1")
         for key in keys:
             await self.delay_failover(key, "")
             await self.finish_failover(key, "node-2", snapshots={key: "round"})
         await self.do(commands.SetNodeStatus(node_id="node-1", expected=NodeStatus.LOST, status=NodeStatus.READY))
         copies = [self.fsm.state.kept_copies[copy_id(name.engine_name)] for name in names]
-        await self.do(commands.ReportCopies("node-1", found=tuple(report_of(copy, copy.reason) for copy in copies)))
+        await self.do(
+            commands.ReportCopies(
+                "node-1", found=tuple(build_retained_copy_report(copy, copy.reason) for copy in copies)
+            )
+        )
         return [copy.id for copy in copies]
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import trio
 
-from consensus.queries.network.addresses import list_candidates
+from consensus.queries.network.addresses import list_candidate_nodes
 from consensus.store.state import State
 from runtime.addresses.services import AddressStatus, ProbeRequest, ProbeResult
 from runtime.container_access import NodeUnreachable
@@ -40,7 +40,7 @@ class FakeAddresses:
         await self._reach(node_id)
         state, found = self._get_state(), {}
         for address, row in state.addresses.items():
-            if node_id in (candidates := [node.id for node in list_candidates(state, row)]):
+            if node_id in (candidates := [node.id for node in list_candidate_nodes(state, row)]):
                 found[address] = AddressStatus(held=node_id == candidates[0], interface="eth0")
         return self.statuses.get(node_id, found)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.copy_record import unique_name
+from consensus.model.copy_record import make_unique_engine_name
 from consensus.model.database import ServerImage
 from runtime.databases.services import Ranges, Restored, RestoreRequest, ServerStatus, TimeRange
 from runtime.volumes.results import VolumeError
@@ -43,7 +43,7 @@ class FakeDatabases:
     async def restore(self, node_id: str, request: RestoreRequest) -> Restored:
         self._fail_if_told()
         self.restores.append((node_id, request))
-        name = unique_name("c1", node_id, request.into, f"restore {len(self.restores)}", pooled=True)
+        name = make_unique_engine_name("c1", node_id, request.into, f"restore {len(self.restores)}", pooled=True)
         return Restored(
             engine_name="" if request.dry_run else name,
             schedule=request.schedule or "nightly",

@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from consensus.commands import RecordImageScan
-from consensus.model.image_scan import ImageScan, UnidentifiedArchives, Vulnerability, findings_of, pack, scan_key
+from consensus.model.image_scan import (
+    ImageScan,
+    UnidentifiedArchives,
+    Vulnerability,
+    compress_findings,
+    merge_into_findings,
+    scan_key,
+)
 from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
@@ -35,7 +42,7 @@ class FakeScans:
             data_updated_at_s=SCANNED_S - 3600,
             system="debian 12.1",
             packages=80,
-            packed=pack(findings_of(found)),
+            packed=compress_findings(merge_into_findings(found)),
             unidentified=self.unidentified,
         )
         await self._proposer.propose(RecordImageScan(scan))

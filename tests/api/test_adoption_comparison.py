@@ -10,13 +10,19 @@ from msgspec.structs import replace
 
 from api.formats.compose.translation import translate_stack
 from api.http.errors import Conflict
-from api.stacks.adoption.container_comparison import FIELDS, Compared, ContainerPair, list_differences, list_fields
+from api.stacks.adoption.container_comparison import (
+    FIELDS,
+    ComparedField,
+    ContainerPair,
+    flatten_inspect_fields,
+    list_differences,
+)
 from api.stacks.adoption.cut_connections import list_disconnections, order_connected_projects
-from api.stacks.adoption.data_plan import map_successors
+from api.stacks.adoption.data_plan import map_replacement_containers
 from api.stacks.adoption.images import pin_running_images
 from api.stacks.adoption.planner import list_layer_data_notes, list_replica_notes
 from api.stacks.adoption.project_search import exclude_same_name_projects
-from api.stacks.adoption.shared_data import list_uses, map_shared_paths
+from api.stacks.adoption.shared_data import list_host_path_uses, map_shared_paths
 from consensus.store.state import State
 from runtime.adoption.inventory import ProjectContainer, ProjectSurvey
 from runtime.container_access import LayerData
@@ -67,7 +73,7 @@ def translate(**services):
 
 
 def compare(document, **keys):
-    successor = map_successors(translate(app=SERVICE | keys))["app"]
+    successor = map_replacement_containers(translate(app=SERVICE | keys))["app"]
     image = {"Config": {"Env": ["PATH=/bin"], "Cmd": ["/bin/sh"]}}
     return list_differences(ContainerPair(Inspection(document, image), successor, frozenset({"app", "wiki"})))
 
@@ -99,14 +105,14 @@ def make_survey(containers, neighbours=(), *, image={}, labels={}, places={}):  
 
 def test_every_field_is_classified_and_an_unchanged_service_has_no_difference():
     document = read_inspection()
-    assert {path for path, _ in list_fields(document)} - FIELDS.keys() == set()
+    assert {path for path, _ in flatten_inspect_fields(document)} - FIELDS.keys() == set()
     assert compare(document) == []
     document["HostConfig"] |= {"Future": "secret", "Unset": None}
     assert compare(document) == ["unknown fields of the container, which were not compared: HostConfig.Future"]
 
 
 def test_each_compared_field_yields_a_difference_without_its_value():
-    for path in (path for path, kind in FIELDS.items() if isinstance(kind, Compared)):
+    for path in (path for path, kind in FIELDS.items() if isinstance(kind, ComparedField)):
         *sections, key = path.replace("*", "proxy").split(".")
         place = document = read_inspection()
         for section in sections:
@@ -194,7 +200,7 @@ def test_a_built_image_replaces_the_running_one():
 def test_folders_that_another_container_sees_are_shared(own, other, shared):
     neighbour = make_container("backup", other, is_running=False)
     survey = make_survey([make_container("web", *own)], [neighbour], places={"/link": "/srv/web/data"})
-    assert len(map_shared_paths(survey, list_uses(survey, {}))) == shared
+    assert len(map_shared_paths(survey, list_host_path_uses(survey, {}))) == shared
 
 
 def test_every_member_of_a_group_gets_the_same_order():
@@ -229,7 +235,7 @@ def test_lost_connections_are_refused(neighbour, keys, stacks, message):
     database = {"image": "app", "ports": [{"published": "15432", "target": 5432}]}
     wanted = translate(web={"image": "app", "networks": {"proxy": None}, **keys}, db=database)
     survey = make_survey([own], [other], labels={"traefik.enable": "true"})
-    notes = list_disconnections(survey, map_successors(wanted), stacks, "192.0.2.1")
+    notes = list_disconnections(survey, map_replacement_containers(wanted), stacks, "192.0.2.1")
     assert [(note.refused, message in note.message) for note in notes] == [(True, True)] * bool(message)
 
 

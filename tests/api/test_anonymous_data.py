@@ -13,7 +13,7 @@ from api.deploy_engine.desired_state import OWNER
 from api.views.stack import LABEL
 from consensus import commands as c
 from consensus.log.features import ANONYMOUS_VOLUMES
-from consensus.model.anonymous_volume import anonymous_paths
+from consensus.model.anonymous_volume import list_anonymous_paths
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 
 STACK = {"compose": {"services": {"notes": {"image": "nginx", "volumes": [{"type": "volume", "target": "/notes"}]}}}}
@@ -114,7 +114,7 @@ async def test_a_stack_deletes_its_anonymous_volumes_only_if_asked(world: Any, a
     for query, left in (("", 1), ("?volumes=true", 0)):
         assert await warnings(admin, "PUT", "/stacks/shop", STACK)
         state = world.fsm.state
-        assert anonymous_paths(state.apps["shop/notes"].spec, "") == ["/notes"]
+        assert list_anonymous_paths(state.apps["shop/notes"].spec, "") == ["/notes"]
         (task_id,) = state.unplaced_task_ids
         await world.run([task_id])
         await world.propose(c.ClaimAnonymousVolumes("node-1", task_id, "", ["/notes"]))
@@ -124,12 +124,12 @@ async def test_a_stack_deletes_its_anonymous_volumes_only_if_asked(world: Any, a
 
 async def test_pods_have_no_anonymous_volumes(world: Any, admin: Any) -> None:
     assert not await warnings(admin, "POST", "/manifests", MANIFESTS)
-    assert anonymous_paths(world.fsm.state.apps["cache"].spec, "", ["/data"]) == []
+    assert list_anonymous_paths(world.fsm.state.apps["cache"].spec, "", ["/data"]) == []
 
 
 def test_specs_of_released_versions_are_known_by_their_labels() -> None:
     assert STACK_LABEL == LABEL
-    assert anonymous_paths(AppSpec(name="db", image="redis", labels={OWNER: "shop"}), "", ["/data"]) == []
+    assert list_anonymous_paths(AppSpec(name="db", image="redis", labels={OWNER: "shop"}), "", ["/data"]) == []
 
 
 @pytest.mark.parametrize("level", [ANONYMOUS_VOLUMES - 1])
@@ -137,7 +137,7 @@ async def test_stacks_and_manifests_are_deployed_during_the_upgrade(world: Any, 
     (warning,) = await warnings(admin, "PUT", "/stacks/shop", STACK)
     assert "Until all nodes are upgraded" in warning
     assert (await admin.send("POST", "/manifests", MANIFESTS))[0] < 300
-    assert anonymous_paths(world.fsm.state.apps["shop/notes"].spec, "") == ["/notes"]
+    assert list_anonymous_paths(world.fsm.state.apps["shop/notes"].spec, "") == ["/notes"]
 
 
 async def test_an_image_that_has_lost_its_volume_gets_a_warning(world: Any, admin: Any) -> None:

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.containers.app_logs import LogQuery, make_app_source, merge_logs
+from api.containers.app_logs import LogQuery, make_app_log_source, merge_logs
 from consensus import commands
 from runtime.container_access import ContainerGone, LogLine, LogSearch
 from runtime.logs.former_container import FormerContainer
@@ -42,7 +42,7 @@ async def test_following_includes_replicas_created_later(world: Any) -> None:
     query = LogQuery(tail=0, since_s=None, until_s=None, follow=True)
     seen: list[str] = []
     with trio.fail_after(5):
-        async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+        async with merge_logs(world.fsm, world.containers, make_app_log_source("web"), query, now_s=0.0) as lines:
             seen.append((await anext(lines))[0].source)
             outcome = await world.propose(commands.ScaleApp("web", 2))
             await world.run(outcome.created)
@@ -58,7 +58,7 @@ async def test_following_goes_on_when_a_container_starts_again(world: Any) -> No
     world.containers.live_send.close()
     query = LogQuery(tail=None, since_s=None, until_s=None, follow=True)
     with trio.fail_after(5):
-        async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+        async with merge_logs(world.fsm, world.containers, make_app_log_source("web"), query, now_s=0.0) as lines:
             assert [line.text for line in await anext(lines)] == [b"first"]
             world.containers.lines += [LogLine("stdout", 2.0, b"second"), LogLine("stdout", 2.0, b"same timestamp")]
             (task,) = world.fsm.state.tasks.values()
@@ -74,7 +74,7 @@ async def test_following_reports_no_error_for_a_replica_that_is_removed(world: A
     world.containers.live_send.close()
     query = LogQuery(tail=None, since_s=None, until_s=None, follow=True)
     with trio.fail_after(5):
-        async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+        async with merge_logs(world.fsm, world.containers, make_app_log_source("web"), query, now_s=0.0) as lines:
             assert [line.text for line in await anext(lines)] == [b"only line"]
             world.containers.fault = ContainerGone("it is gone")
             (task,) = world.fsm.state.tasks.values()
@@ -92,7 +92,7 @@ async def test_following_ends_when_the_app_is_deleted(world: Any) -> None:
         ended = trio.Event()
 
         async def read() -> None:
-            async with merge_logs(world.fsm, world.containers, make_app_source("web"), query, now_s=0.0) as lines:
+            async with merge_logs(world.fsm, world.containers, make_app_log_source("web"), query, now_s=0.0) as lines:
                 async for _ in lines:
                     pass
             ended.set()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.views.app import app_item
-from api.views.container import container_item
+from api.views.app import make_app_item
+from api.views.container import make_container_item
 from consensus import commands as c
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
@@ -40,7 +40,7 @@ def test_the_status_of_an_app_follows_from_its_replicas(replicas: tuple[TaskStat
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1") for task in feed.tasks()]))
     for task, reported in zip(feed.tasks(), replicas, strict=True):
         feed.report(reported, task.id)
-    assert app_item(feed.state, feed.state.apps["web"]).status == status
+    assert make_app_item(feed.state, feed.state.apps["web"]).status == status
 
 
 def test_replicas_on_a_lost_node_have_an_unknown_status() -> None:
@@ -53,9 +53,9 @@ def test_replicas_on_a_lost_node_have_an_unknown_status() -> None:
     feed.report(running(), first.id)
     feed.report(running(), second.id)
     feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
-    item = app_item(feed.state, feed.state.apps["web"])
+    item = make_app_item(feed.state, feed.state.apps["web"])
     assert (item.status, item.running_replicas) == ("degraded", 1)
-    seen, unseen = (container_item(feed.state, task) for task in feed.tasks())
+    seen, unseen = (make_container_item(feed.state, task) for task in feed.tasks())
     assert (seen.status, seen.health.status, seen.message) == ("running", "healthy", "")
     assert (unseen.status, unseen.health.status, unseen.message) == ("unknown", "unknown", "node n2 is lost")
 
@@ -68,6 +68,6 @@ def test_replicas_on_a_node_that_restarts_have_an_unknown_status() -> None:
     feed.accepted(c.PlaceTasks([c.Placement(feed.tasks()[0].id, "n1")]))
     feed.report(running(), feed.tasks()[0].id)
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.RESTARTING))
-    item, unseen = app_item(feed.state, feed.state.apps["web"]), container_item(feed.state, feed.tasks()[0])
+    item, unseen = make_app_item(feed.state, feed.state.apps["web"]), make_container_item(feed.state, feed.tasks()[0])
     assert (item.status, item.running_replicas) == ("unknown", 0)
     assert (unseen.status, unseen.health.status, unseen.message) == ("unknown", "unknown", "node n1 is restarting")

@@ -4,13 +4,13 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.auth.journal import Journal
-from api.dispatch.background import Background
+from api.auth.journal import AuditJournal
+from api.dispatch.background import BackgroundTasks
 
 
 async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
     errors = []
-    journal = Journal(replace(world.deps, contain=lambda unit, error: errors.append(type(error))))
+    journal = AuditJournal(replace(world.deps, contain=lambda unit, error: errors.append(type(error))))
     for target in ("first", "lone surrogate \ud800", "last"):
         journal.note(user_id="u1", address="127.0.0.1", action="probe", target=target, outcome="refused")
     await journal.flush()
@@ -20,7 +20,7 @@ async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
 
 async def test_work_that_raises_does_not_cancel_other_work(nursery):
     errors, go, done = [], trio.Event(), trio.Event()
-    background = Background(lambda unit, error: errors.append(unit))
+    background = BackgroundTasks(lambda unit, error: errors.append(unit))
     nursery.start_soon(background.run)
     await trio.testing.wait_all_tasks_blocked()
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.reading import read_project
-from api.formats.compose.stored.stored_variables import write_variables
+from api.formats.compose.stored.stored_variables import format_env_file
 from api.http.errors import InvalidRequest
 from api.stacks.catalog.folders import read_templates
 from api.stacks.catalog.layout import BrokenTemplate
@@ -231,7 +231,7 @@ def test_a_damaged_template_is_read_or_refused(files: dict[str, str], data: st.D
 @pytest.mark.slow
 @given(st.dictionaries(st.from_regex(r"[A-Z]{1,3}", fullmatch=True), st.text("a $'\"\\\n\r#{}=é0")))
 def test_variables_are_read_as_they_were_written(variables: dict[str, str]) -> None:
-    assert parse_env_variables(write_variables(variables)) == variables
+    assert parse_env_variables(format_env_file(variables)) == variables
 
 
 @pytest.mark.parametrize("place", ["", "templates/compose", "blueprints"])

@@ -11,7 +11,7 @@ from consensus.model.clone import Clone
 from consensus.model.host_access import host_access
 from consensus.model.stack_contents import StackContents
 from consensus.outcomes import Refusal
-from hivemind.backups.verify_plan import ResourceNeeds, plan_test
+from hivemind.backups.verify_plan import ResourceNeeds, plan_restore_test
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.node.resource_sample import NodeVitals
@@ -55,7 +55,7 @@ def make_contents(**fields):
 
 def plan(contents):
     load = NodeVitals(memory_available_bytes=8 << 30, disk_total_bytes=100 << 30, disk_available_bytes=90 << 30)
-    return plan_test(cluster().state, TEST, contents, ResourceNeeds(0, {}), {"n1": load})
+    return plan_restore_test(cluster().state, TEST, contents, ResourceNeeds(0, {}), {"n1": load})
 
 
 def test_nothing_in_a_clone_refers_to_production():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.views.container import container_item
+from api.views.container import make_container_item
 from consensus import commands as c
 from consensus.model.deployment import Change, Deployment, Move
 from consensus.model.job import JobSpec
@@ -13,7 +13,7 @@ from tests.consensus.making import Feed, spec
 
 
 def revisions(feed: Feed) -> list[int | None]:
-    return [container_item(feed.state, task).revision for task in feed.tasks()]
+    return [make_container_item(feed.state, task).revision for task in feed.tasks()]
 
 
 def deployment(feed: Feed) -> Deployment:
@@ -33,7 +33,7 @@ def test_a_container_has_the_number_of_its_revision_once_that_is_in_the_history(
     assert revisions(feed) == [1, 2]
     feed.accepted(c.CreateJob(JobSpec(name="report", image="busybox")))
     (attempt,) = feed.tasks("report")
-    assert container_item(feed.state, attempt).revision is None
+    assert make_container_item(feed.state, attempt).revision is None
 
 
 async def test_the_container_list_shows_a_revision_as_soon_as_it_is_in_the_history(admin: Any, world: Any) -> None:

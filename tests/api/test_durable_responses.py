@@ -8,9 +8,9 @@ from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.database import DataFacts
 from consensus.model.node import NodeStatus
-from consensus.queries.volumes.durable_responses import list_gated_groups
+from consensus.queries.volumes.durable_responses import list_groups_delaying_responses
 from hivemind.cli.output.replication import describe_durability
-from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
+from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed_write_alerts
 from tests.api.test_stack_databases import LINE, describe, start, translate, warn
 
 
@@ -63,7 +63,9 @@ async def test_the_status_follows_the_record_and_the_nodes(without_copy, state):
 
     async def read():
         stack = await admin.get("/stacks/shop")
-        return describe_durability(stack["durable_responses"]), len(list(list_unconfirmed(world.fsm.state)))
+        return describe_durability(stack["durable_responses"]), len(
+            list(list_unconfirmed_write_alerts(world.fsm.state))
+        )
 
     assert await read() == (
         f"Durable responses: {state} (the replica of volume data on node node-2 has not caught up)",
@@ -89,4 +91,4 @@ async def test_a_managed_database_needs_no_round_unless_it_shares_its_volume(is_
     await world.do(
         c.ReportDatabase(app, "node-1", DataFacts(volume="shop/data", major=17, line=copy.line, superuser="p"))
     )
-    assert bool(list_gated_groups(world.fsm.state, "shop")) == is_shared
+    assert bool(list_groups_delaying_responses(world.fsm.state, "shop")) == is_shared

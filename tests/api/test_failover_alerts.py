@@ -59,7 +59,7 @@ async def test_the_alert_says_if_durable_responses_lost_nothing(level, is_in_syn
     await world.copy("a")
     route = HttpRoute(domain="shop.example.com", durable_responses=True)
     await world.do(c.DeployApp(spec(replicas=0, ports=[Port(80)], routes=[route])))
-    group, name = world.find_group("a"), world.name_copy("a")
+    group, name = world.find_group("a"), world.choose_copy_name("a")
     await world.do(c.SetInSync(group.id, group.epoch, 0, ("node-2",) * is_in_sync))
     await world.lose("node-1")
     await world.do(c.PromoteCopy("a"))

@@ -11,9 +11,9 @@ from api.resources import ordered_keys
 from api.resources.ordered_keys import OrderedKeys
 from api.views.container import is_state_unknown
 from api.views.health_counts import HealthCounts, _is_unhealthy
-from api.views.volume import users_by_volume
+from api.views.volume import map_tasks_by_volume
 from consensus import commands as c
-from consensus.apply.node import health_word
+from consensus.apply.node import get_health_label
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.model.task import Health
 from consensus.queries.nodes.drain import omit_waiting_successors
@@ -56,7 +56,7 @@ def count_all(state, reach):
         is_answered = not expected or any(task.app in expected for task in working)
         is_failing = any(task.app in apps and task.wanted and _is_unhealthy(task) for task in tasks)
         counts.update(services=1, answered=is_answered, silent=is_failing and not is_answered)
-    return sum(health_word(node) == "healthy" for node in state.nodes.values()), counts
+    return sum(get_health_label(node) == "healthy" for node in state.nodes.values()), counts
 
 
 def rank(task):
@@ -79,7 +79,7 @@ def test_views_equal_scans_after_any_states(seed):
         for volume in state.volumes:
             mounts = ((task, state.resolve_spec(task).all_volumes) for task in tasks if not task.is_ended_attempt)
             users = [task.id for task, own in mounts if any(mount.name == volume for mount in own)]
-            assert sorted(users_by_volume(state).get(volume, [])) == sorted(users)
+            assert sorted(map_tasks_by_volume(state).get(volume, [])) == sorted(users)
     assert all(list(keys) == copy for keys, copy in returned), "a request may still read an earlier list"
 
 

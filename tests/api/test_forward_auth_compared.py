@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from runtime.network.routes import Backend
-from runtime.proxy.auth_servers import Verifier
+from runtime.proxy.auth_servers import ResolvedAuthServer
 from tests.api.test_stack_traefik_compared import pytestmark as pytestmark
 from tests.api.test_stack_traefik_compared import run_traefik
 from tests.api.traefik_files import PORT, compose, router, translate
@@ -59,7 +59,7 @@ def test_both_proxies_do_the_same(tmp_path, method):
                 labels |= router(name, f"Host(`{name}.test`)", entrypoints="web", middlewares=name)
             return compose(labels)
 
-        verifier = Verifier(backends=(Backend("sso.0.0a", "n1", port, "127.0.0.1", port),))
+        verifier = ResolvedAuthServer(backends=(Backend("sso.0.0a", "n1", port, "127.0.0.1", port),))
         replica = replace(target().replicas[0], backend=Backend("one.0.0a", "n1", PORT, address, PORT))
         targets = [
             replace(target(), route=route, replicas=(replica,), verifier=verifier)

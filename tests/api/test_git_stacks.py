@@ -16,7 +16,7 @@ from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.outcomes import Refusal
-from consensus.queries.stacks.stack_drift import Drift, find_drift, list_drift, take_fingerprints
+from consensus.queries.stacks.stack_drift import Drift, compare_fingerprints, fingerprint_stack_objects, list_drift
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push
 
@@ -163,7 +163,7 @@ async def test_each_field_is_drift_unless_the_cluster_sets_it(admin: Any, world:
     def find(before: Any, **fields: Any) -> list[Drift]:
         specs = before, replace(before, **fields)
         states = [replace(state, apps=state.apps.set(app.name, replace(app, spec=spec))) for spec in specs]
-        return find_drift(*(take_fingerprints(each, "shop") for each in states))
+        return compare_fingerprints(*(fingerprint_stack_objects(each, "shop") for each in states))
 
     for name in set(AppSpec.__struct_fields__) - {"name", "namespace", "labels", "configs"}:
         other = [{"name": "other"}] if name in ("sidecars", "init_containers") else "other"
@@ -222,7 +222,7 @@ async def test_the_new_image_of_an_added_database_is_no_drift(admin: Any, world:
     added = {"services": {"postgres": {"database": {"engine": "postgres"}}}}
     assert (await admin.send("PATCH", "/stacks/shop/settings", added))[0] == 200
     state = world.fsm.state
-    deployed = take_fingerprints(state, "shop")
+    deployed = fingerprint_stack_objects(state, "shop")
     (app,) = state.apps.values()
     upgraded = replace(app, spec=replace(app.spec, image="postgres:99", stop_grace_period="2m"))
     state = replace(state, apps=state.apps.set(app.name, upgraded))

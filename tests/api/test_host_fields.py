@@ -12,7 +12,7 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.admission.host_access.admission import CHECKS, admit
 from api.admission.host_access.fields import RULES
-from api.admission.host_access.privileged_containers import Author
+from api.admission.host_access.privileged_containers import RequestAuthor
 from api.auth.identity import Identity
 from api.catalog import all_routes
 from api.http.errors import Conflict
@@ -296,7 +296,7 @@ async def test_a_hard_tenant_gets_no_bind_in_disguise(shop: Shop) -> None:
     tenant = await done(shop.admin, "POST", "/tenants", {"name": "t", "namespaces": ["shop"]})
     state = shop.world.fsm.state
     hard = msgspec.structs.replace(state.tenants[tenant["id"]], isolation_level="hard")
-    author = Author(
+    author = RequestAuthor(
         Identity(user_id="admin", username="admin", role="admin", grants=(), credentials_version=1), EVERYWHERE
     )
     volume = Volume(

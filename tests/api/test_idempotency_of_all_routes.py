@@ -13,13 +13,13 @@ import hivemind
 from api.app import create_app
 from api.catalog import all_routes
 from api.dispatch import idempotency
-from api.resources.effects import Effects, classify_effects
+from api.resources.effects import RouteSideEffects, classify_effects
 from api.resources.route import Route
 from tests.api.conftest import Client
 from tests.api.valid_requests import prepare_request
 
 KEY = {"Idempotency-Key": "retried"}
-KEYED = [route for route in all_routes() if classify_effects(route) is not Effects.UNTRACKED]
+KEYED = [route for route in all_routes() if classify_effects(route) is not RouteSideEffects.UNTRACKED]
 ENDING_THE_LOGIN = {"POST /auth/logout", "POST /auth/totp/disable"}
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.interfaces.installer import Program
+from api.interfaces.installer import BuildArchive
 
 NONCE = "0123456789abcdef" * 2
 
@@ -28,8 +28,8 @@ class Installer:
     def script(self, scheme: str, host: str) -> bytes:
         return f"{scheme}://{host}".encode()
 
-    async def program(self, nonce: str) -> Program:
-        return Program(7, {"Hivemind-Proof": f"of {nonce}"}, pieces())
+    async def program(self, nonce: str) -> BuildArchive:
+        return BuildArchive(7, {"Hivemind-Proof": f"of {nonce}"}, pieces())
 
 
 @pytest.fixture

@@ -101,7 +101,7 @@ TABLE = (
     Row(("POST /batch",), "what each of its operations keeps", ""),
 )
 _PRIMITIVES = (
-    *(copy_record.retire, copy_record.discard, copy_record._discard_kept),
+    *(copy_record.demote_live_to_kept, copy_record.discard, copy_record._discard_kept),
     *(copy_record.renew, copy_record.keep_for_undo),
 )
 

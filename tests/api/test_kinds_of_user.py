@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from api.catalog import all_routes, all_sockets
+from api.catalog import all_routes, list_websocket_routes
 from consensus.authorization.access import NAMESPACED, Access
 from tests.api.conftest import Client, World
 from tests.api.test_access import concrete
@@ -75,5 +75,5 @@ async def test_each_kind_gets_past_exactly_the_operations_of_its_rights(kind: st
     if name is not None and roles:
         authenticator = world.app.dispatcher.services.authenticator
         identity = authenticator.identify_token(client.headers["Authorization"].removeprefix("Bearer "))
-        for socket in all_sockets():
+        for socket in list_websocket_routes():
             assert identity.reach(socket.need).holds("ours") is allows(socket), socket.name

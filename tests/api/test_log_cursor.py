@@ -22,7 +22,7 @@ def test_any_two_interruptions() -> None:
             cursor = LogCursor(msgspec.json.encode(positions).decode(), 0.0)
             received += cursor.advance(LINES[:cut])
             assert cursor.advance([Notice("stderr", 9.0, b"cannot read", "web-1")])
-            positions |= cursor.take_changes()
+            positions |= cursor.take_changed_positions()
         assert received == LINES, cuts
 
 
@@ -30,7 +30,7 @@ def test_any_two_interruptions() -> None:
 def test_lines_before_the_tail_stay_out(tail: int) -> None:
     first = LogCursor("{}", 2.5)
     first.advance(LINES[10 - tail : 10])
-    assert LogCursor(msgspec.json.encode(first.take_changes()).decode(), 9.0).advance(LINES) == LINES[10:]
+    assert LogCursor(msgspec.json.encode(first.take_changed_positions()).decode(), 9.0).advance(LINES) == LINES[10:]
 
 
 @pytest.mark.parametrize("header", ["", "[]", '{"a": 1}', '{"a": [-1]}', '{"a": [1e99]}'])

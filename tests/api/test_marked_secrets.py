@@ -344,8 +344,8 @@ async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
     volume = next(volume for volume in world.fsm.state.volumes.values() if volume.type == "network")
     assert volume.mount_options == "username=ann,password=<hidden>"
     # The key of these tests seals nothing.
-    assert list(sealed.list_values(volume)) == [f"username=ann,password={SECRET}".encode()]
-    assert volume in sealed.list_rows(world.fsm.state)
+    assert list(sealed.list_encrypted_values(volume)) == [f"username=ann,password={SECRET}".encode()]
+    assert volume in sealed.list_rows_with_encryption(world.fsm.state)
     olga = Client(world, await world.login("olga"))
     for password, expected in ((f"{SECRET} x", 400), ("<hidden>", 400), (f"{SECRET},,bind", 403)):
         body = {"name": "other", **CIFS, "mount_options": f"password={password}"}

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.formats.detection.folder import Folder
 from api.formats.detection.formats import list_manifests
-from api.formats.detection.method_choice import MethodChanged, choose_method
+from api.formats.detection.method_choice import MethodChanged, choose_deploy_method
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack
@@ -38,7 +38,7 @@ def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, 
     pipeline = Pipeline(name="shop", namespace="shop", spec=spec, deployed=deployed, updated_at_s=2.0 * is_edited)
     run = SimpleNamespace(reason="push" if rollback_to is None else "rollback", commit=Commit(hash="a" * 40))
     methods = SimpleNamespace(find_current=lambda: stored, find_for_commit=lambda _: rollback_to)
-    return choose_method(
+    return choose_deploy_method(
         replace(pipeline, preview_of=preview_of), run, root, methods, names_compose_file=False, has_build_method=is_set
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.model.missing_database import advise_plain_connection, list_logged_variables
+from consensus.model.missing_database import advise_disabling_tls, infer_missing_url_variables
 from hivemind.deploying.generated_project import explain_missing_databases
 from tests.api.test_new_stacks import describe
 
@@ -47,7 +47,7 @@ def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source,
     ],
 )
 def test_the_symptoms_in_a_log(line, expected):
-    assert list_logged_variables(["starting", line]) == expected
+    assert infer_missing_url_variables(["starting", line]) == expected
 
 
 @pytest.mark.parametrize(
@@ -65,8 +65,8 @@ def test_other_names_get_their_own_advice_unless_the_code_also_reads_a_given_one
 
 
 def test_a_client_that_requires_tls_is_told_what_to_remove():
-    assert "sslmode=require" in advise_plain_connection("web", ["server does not support SSL, but SSL was required"])
-    assert advise_plain_connection("web", ["SSL certificate loaded"]) == ""
+    assert "sslmode=require" in advise_disabling_tls("web", ["server does not support SSL, but SSL was required"])
+    assert advise_disabling_tls("web", ["SSL certificate loaded"]) == ""
 
 
 async def test_a_first_deploy_is_warned_only_of_the_urls_that_no_setting_provides(admin, tmp_path):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes
-from api.resources.names import map_named_variables
+from api.resources.names import map_path_variable_tables
 from api.resources.route import Route
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
@@ -16,7 +16,7 @@ from tests.api.seeding import Seeded
 from tests.api.test_scopes import scoped
 
 BOTH = ("default", "shop")
-NAMED = [route for route in all_routes() if map_named_variables(route.path)]
+NAMED = [route for route in all_routes() if map_path_variable_tables(route.path)]
 IN_BODY = [route for route in all_routes() if route.path in ("/scale", "/restart", "/deployments", "/volumes/delete")]
 
 
@@ -51,7 +51,7 @@ async def ask(client: Client, route: Route, path: str, body: Any) -> tuple[int, 
 
 def test_the_tables_of_names() -> None:
     assert {"apps", "jobs", "services", "volumes", "backup_schedules"} <= NAMED_TABLES
-    assert {table for route in NAMED for table in map_named_variables(route.path).values()} == NAMED_TABLES
+    assert {table for route in NAMED for table in map_path_variable_tables(route.path).values()} == NAMED_TABLES
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
-from api.catalog import all_routes, all_sockets
+from api.catalog import all_routes, list_websocket_routes
 from api.http.responses import JSON
 from api.openapi.document import build
 from api.openapi.examples import make_example
@@ -20,7 +20,7 @@ from api.resources.route import Route
 from tests.api.valid_requests import prepare_request
 
 ROUTES = all_routes()
-DOCUMENT = build(ROUTES, version="1", sockets=all_sockets())
+DOCUMENT = build(ROUTES, version="1", sockets=list_websocket_routes())
 
 
 def refs(value: Any) -> list[str]:
@@ -100,14 +100,14 @@ async def test_the_document_and_its_page_need_no_login_and_no_external_files(wor
     answer = await client.get("/api/openapi.json")
     assert (await answer.get_json())["openapi"] == "3.1.0"
     page = await (await client.get("/api/docs")).get_data(as_text=True)
-    assert page.count("<details>") == len(ROUTES) + len(all_sockets())
+    assert page.count("<details>") == len(ROUTES) + len(list_websocket_routes())
     assert "<script" not in page
     assert not re.findall(r'(?:src|href)="(?:https?:)?//', page)
 
 
 def test_every_websocket_is_in_the_document_and_the_manual() -> None:
     page = (Path(__file__).parents[2] / "hivemind/docs/reference/websockets.md").read_text()
-    for socket in all_sockets():
+    for socket in list_websocket_routes():
         described = DOCUMENT["x-websockets"][socket.path]
         assert not described["description"].startswith("None"), "its handler needs a docstring"
         for word in (f"/api{socket.path}", *(parameter.name for parameter in socket.parameters)):

@@ -10,13 +10,13 @@ import pytest
 from msgspec.structs import force_setattr, replace
 
 from api.catalog import all_routes
-from api.resources.effects import Effects, classify_effects
+from api.resources.effects import RouteSideEffects, classify_effects
 from consensus.log.features import LEVEL, PREMISES
 from tests.api.conftest import Client, World
 from tests.api.valid_requests import prepare_request
 
 SECRET = "/security/secrets/one"
-ROUTES = {route.name: route for route in all_routes() if classify_effects(route) is Effects.LOG}
+ROUTES = {route.name: route for route in all_routes() if classify_effects(route) is RouteSideEffects.LOG}
 IN_CI = ("PUT", "PATCH", "POST /manifests", "POST /catalog")
 TAKING_TURNS = {"POST /volumes/{volume_name}/undo"}
 """A second request waits for the first, so it cannot overtake it."""

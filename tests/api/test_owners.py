@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 import api
 from api.auth import run_tokens
-from api.dispatch.audit_objects import name_objects
+from api.dispatch.audit_objects import list_audit_objects
 from consensus import commands as c
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
@@ -33,10 +33,10 @@ from consensus.outcomes import Refusal
 from consensus.queries.security import owners
 from consensus.queries.security.delegates import list_delegates
 from consensus.store.tables import TABLES
-from hivemind.alerting.notice import build_notice
-from hivemind.exports.reconfiguration import follow_export
+from hivemind.alerting.notice import build_notification
+from hivemind.exports.reconfiguration import run_export_unless_suspended
 from hivemind.orchestrator.alerts.owner_alerts import OwnerWatcher
-from hivemind.orchestrator.scheduled.backups import BackupWatch
+from hivemind.orchestrator.scheduled.backups import BackupPlanner
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
 from tests.api.test_host_fields import inside
@@ -76,7 +76,7 @@ async def run_job(world: World) -> bool:
 
 async def run_backup(world: World) -> bool:
     before = world.fsm.state.backup_schedules["shop/shop"]
-    for command in BackupWatch().plan(world.fsm.state, before.scheduled_until_s + 86_400):
+    for command in BackupPlanner().plan(world.fsm.state, before.scheduled_until_s + 86_400):
         await world.propose(command)
     if (running := world.fsm.state.backup_schedules[before.name].running) is not None:
         await world.propose(c.EndBackup(name=before.name, number=running.number))
@@ -95,7 +95,7 @@ async def run_update(world: World) -> bool:
 async def run_receiver(world: World) -> bool:
     alert = Alert(id="news", severity=Severity.WARNING, resource="node/node-1", message="private", created_at_s=0)
     await world.propose(c.RaiseAlert(alert))
-    return alert in build_notice(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock()).begun
+    return alert in build_notification(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock()).begun
 
 
 async def run_export(world: World) -> bool:
@@ -105,10 +105,10 @@ async def run_export(world: World) -> bool:
         sent.append(settings)
 
     def explain() -> str:
-        return owners.explain_stop(world.fsm.state, "export", "logging", world.clock())
+        return owners.explain_stopped_delegate(world.fsm.state, "export", "logging", world.clock())
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(follow_export, world.fsm, lambda: None, explain, send)
+        nursery.start_soon(run_export_unless_suspended, world.fsm, lambda: None, explain, send)
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     return bool(sent)
@@ -372,7 +372,7 @@ async def test_a_stopped_receiver_is_told_only_that(world: World, admin: Client)
     await create(world, admin, NOUNS["receiver"])
     await must(admin, "DELETE", "/users/monika")
     (message,) = await list_alerts(world)
-    notice = build_notice(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock())
+    notice = build_notification(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock())
     assert [alert.message for alert in notice.begun] == [message]
 
 
@@ -512,7 +512,7 @@ def test_the_audit_log_names_the_object_of_every_command_that_a_route_proposes()
         command = random_command(rng, feed.state)
         feed(command)
         name = type(command).__name__
-        is_bare = name_objects(command) == (re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).lower(),)
+        is_bare = list_audit_objects(command) == (re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).lower(),)
         if is_bare and re.search(rf"\b{name}\(", routes):
             unnamed.add(name)
     assert unnamed <= {"EncryptOverlay", "ExtendOverlay", "RotateJoinSecret", "RotateTokenKey"}, "of the whole cluster"

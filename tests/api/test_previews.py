@@ -13,11 +13,11 @@ from api.formats.pull_request_hooks import parse_pull_request
 from consensus import commands
 from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline_run import PipelineRunStatus
-from consensus.model.preview import ENDED_PREVIEW_TTL_S, name_preview
+from consensus.model.preview import ENDED_PREVIEW_TTL_S, make_preview_id
 from consensus.outcomes import Refusal
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
-from hivemind.credentials.registry_logins import ClusterLogins
+from hivemind.credentials.registry_logins import RegistryCredentialResolver
 from hivemind.orchestrator.scheduled import pipelines, previews
 from runtime.pipelines.notice import commit_status
 from tests.api.conftest import NOW_S
@@ -369,7 +369,7 @@ async def test_a_preview_pulls_with_the_logins_of_its_stack_unless_it_is_of_a_fo
     await shop.configure(forks=True)
     await shop.send(github(head=head))
     assert await shop.list_statuses() == {7: "deploying"}
-    logins = ClusterLogins(lambda: shop.state, shop.world.deps.secret_values.open, {})
+    logins = RegistryCredentialResolver(lambda: shop.state, shop.world.deps.secret_values.open, {})
     assert (await logins.login_for("registry.test/web", "shop-pr-7") is not None) == has_login
 
 
@@ -455,7 +455,7 @@ def test_a_broken_event_is_refused_by_its_field(event, field):
 
 
 def test_the_names_of_previews_are_distinct_labels_of_domains():
-    names = {name_preview(stack, 12345) for stack in ("a-b", "a.b", "a_b", "x" * 62, "x" * 63)}
+    names = {make_preview_id(stack, 12345) for stack in ("a-b", "a.b", "a_b", "x" * 62, "x" * 63)}
     assert len(names) == 5
     assert all(len(name) <= 63 and name.replace("-", "").isalnum() for name in names)
 

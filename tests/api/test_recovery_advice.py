@@ -9,14 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from api.views.failure_impact import NodeFailureImpact
-from api.views.volume import volume_item
+from api.views.volume import make_volume_item
 from consensus import commands
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Dump, S3Target
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointReport
 from consensus.model.database import DataFacts
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.backups.recovery import describe_missing_data
 from consensus.queries.nodes.stranded import describe_stranded
 from hivemind.recovery.missing_resources import list_lost_with_nodes
 from runtime.databases.services import TimeRange
@@ -57,8 +57,8 @@ def with_backups(state: Any, **times_s: float) -> Any:
 def list_advice(state: Any) -> list[str]:
     volume, (task,) = state.volumes["data"], state.list_app_tasks("db")
     (lack,) = (each.command for each in list_lost_with_nodes(state, []) if "volume data" in each.what)
-    message = volume_item(state, volume, []).message
-    return [lack, message, describe_stranded(state, task), describe_missing(state, volume, "node-1")]
+    message = make_volume_item(state, volume, []).message
+    return [lack, message, describe_stranded(state, task), describe_missing_data(state, volume, "node-1")]
 
 
 def describe_fate(state: Any) -> str:
@@ -83,7 +83,7 @@ async def test_all_advice_takes_the_newest_data(
         found = re.findall(r"hivemind database restore [^`#]*--replace|backup-schedule restore \w+", advice)
         assert found == [LATEST if best == "archive" else f"backup-schedule restore {name}"], advice
     shown, at_s = (
-        volume_item(state, state.volumes["data"], []).recovery,
+        make_volume_item(state, state.volumes["data"], []).recovery,
         {"dump": dumped_s, "files": 100}.get(best, archived_s),
     )
     assert shown is not None
@@ -118,7 +118,7 @@ async def test_the_stored_alert_is_that_of_earlier_versions_until_all_nodes_are_
     await schedule(world, "nightly")
     state = with_backups(world.fsm.state, dumps=50, nightly=100)
     state = replace(state, cluster=replace(state.cluster, feature_level=5))
-    assert "backup-schedule restore dumps" in describe_missing(state, state.volumes["data"], "node-1")
+    assert "backup-schedule restore dumps" in describe_missing_data(state, state.volumes["data"], "node-1")
 
 
 async def test_latest_restores_a_database_whose_node_is_lost(world: CopyWorld, admin: Client) -> None:

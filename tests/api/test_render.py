@@ -12,10 +12,10 @@ from api.deploy_engine.database_specs import make_spec
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.manual import keep_manual_changes
 from api.deploy_engine.render.stack import Source, render
-from api.deploy_engine.render.variables import Readings
-from api.deploy_engine.route_guards import find_serving, list_missing_guards
+from api.deploy_engine.render.variables import ParsedStackFiles
+from api.deploy_engine.route_guards import find_serving_route, list_missing_guards
 from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
-from api.deploy_engine.substitutions import name_references
+from api.deploy_engine.substitutions import map_secret_references
 from api.formats.compose.stored.import_0_7 import _remove_false_references, _remove_settings
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.http_route import HttpRoute
@@ -67,8 +67,8 @@ def render_changes(order):
     for index in order:
         made = patch_settings(made, msgspec.convert(CHANGES[index], StackSettingsChange))
     source = Source(objects=read({}), labels={STACK_LABEL: "shop"})
-    readings = Readings(original=read({}), present=read(made.file_variables))
-    return render("shop", source, made, name_references(made.secret_variables), readings=readings)
+    readings = ParsedStackFiles(original=read({}), present=read(made.file_variables))
+    return render("shop", source, made, map_secret_references(made.secret_variables), readings=readings)
 
 
 @settings(max_examples=30)
@@ -106,7 +106,7 @@ def test_the_record_for_older_nodes_recovers_the_source(order):
 def test_a_variable_waits_where_the_client_has_read_the_files_differently():
     made = patch_settings(StackSettings(), StackSettingsChange(variables={"MODE": "new"}))
     source = Source(objects=read({"MODE": "from the client"}), labels={})
-    for readings in (None, Readings(original=read({}), present=read({"MODE": "new"}))):
+    for readings in (None, ParsedStackFiles(original=read({}), present=read({"MODE": "new"}))):
         rendered = render("shop", source, made, {}, readings=readings)
         assert rendered.objects.apps["web"].env["MODE"] == "from the client"
         assert [(each.kind, each.name) for each in rendered.unapplied] == [("variable", "MODE")]
@@ -162,5 +162,5 @@ def test_a_guarded_path_stays_guarded_after_its_service_is_renamed(guard, outer)
     base = read({})
     base = replace(base, apps={"web": replace(base.apps["web"], routes=[HttpRoute(domain="own.example")])})
     web = render("shop", Source(objects=base, labels={}), StackSettings(services=services), {}).objects.apps["web"]
-    serving = find_serving({route.key: route for route in web.routes}, replace(admin, path="/admin/users"))
-    assert (list_missing_guards(serving, admin), web.port_of(serving)) == ([], 80)
+    serving = find_serving_route({route.key: route for route in web.routes}, replace(admin, path="/admin/users"))
+    assert (list_missing_guards(serving, admin), web.find_route_port(serving)) == ([], 80)

@@ -41,7 +41,9 @@ async def test_the_status_is_no_better_than_a_critical_alert(
     world: Any, admin: Any, severity: Any, status: str
 ) -> None:
     kind = AlertKind.VOLUME_FULL
-    full = Alert(id=kind.id_of("a"), severity=severity, resource="volume/shop/data", message="full", created_at_s=0)
+    full = Alert(
+        id=kind.get_lifecycle_id("a"), severity=severity, resource="volume/shop/data", message="full", created_at_s=0
+    )
     await world.propose(RaiseAlert(full))
     assert (await admin.get("/health"))["status"] == status
     assert (await admin.get(f"/alerts/{full.id}"))["title"] == "Volume shop/data is running out of space"

@@ -9,7 +9,7 @@ import pytest
 
 from consensus import commands
 from consensus.model.backup import S3Target
-from runtime.volumes.backups.names import owner_mark
+from runtime.volumes.backups.names import compute_schedule_hash
 from runtime.volumes.results import BackupStoreFailed
 
 S3 = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "very secret"}
@@ -140,7 +140,7 @@ async def test_a_target_with_backups_of_another_cluster(admin: Any, volume: None
     assert (await admin.send("PUT", "/backup-schedules/nightly", moved))[1]["warnings"] == [warning]
 
     state = world.fsm.state
-    own = f"v-20260102T030000Z-1.{owner_mark(state.cluster.id, state.backup_schedules['nightly'])}.bbbbbbbbbb.tar.zst"
+    own = f"v-20260102T030000Z-1.{compute_schedule_hash(state.cluster.id, state.backup_schedules['nightly'])}.bbbbbbbbbb.tar.zst"
     stored[own] = b"none"
     for method, path, request in (
         ("POST", "/volumes/v/restore", {"schedule": "nightly"}),

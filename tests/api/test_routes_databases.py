@@ -147,12 +147,12 @@ async def test_data_of_an_earlier_version_gets_its_image(world: CopyWorld, admin
 
 
 async def test_replaced_data_is_kept_for_an_undo(world: CopyWorld, admin: Client) -> None:
-    before = world.name_copy("data")
+    before = world.choose_copy_name("data")
     status, answer = await admin.send("POST", RESTORE, {"to": EARLIER, "replace": True})
     assert (status, answer["name"]) == (200, "db")
     [kept] = world.fsm.state.kept_copies.values()
     assert kept.undo is not None
-    assert kept.engine_name == before.engine_name != world.name_copy("data").engine_name
+    assert kept.engine_name == before.engine_name != world.choose_copy_name("data").engine_name
 
 
 @pytest.mark.parametrize("replaces", [False, True])

@@ -173,5 +173,5 @@ async def test_the_images_of_a_batch_are_scanned_at_the_same_time(
 async def test_a_change_of_several_rows_needs_no_reach_for_each(vulnerable: World, admin: Any) -> None:
     await admin.send("POST", "/security/policies", POLICY)
     command = Batch(commands=[DeployApp(AppSpec(name=name, image=name)) for name in "ab"])
-    assert await image_checks.check(vulnerable.deps, vulnerable.fsm.state, [None], command) == []
+    assert await image_checks.check_image_policies(vulnerable.deps, vulnerable.fsm.state, [None], command) == []
     assert len(vulnerable.scans.asked) == 2

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from consensus.apply.stack_rollouts import find_target_spec
-from consensus.model.namespace import name_from
+from consensus.model.namespace import make_valid_name
 from tests.api.test_routes_stacks import put
 
 MANIFESTS = """
@@ -112,7 +112,7 @@ async def test_manifests_become_apps_jobs_and_contents(admin: Any) -> None:
         "volume files": "create",
         "secret login.password": "create",
         "config-file settings.app.toml": "create",
-        f"config-file {name_from('settings.LEVEL')}": "create",
+        f"config-file {make_valid_name('settings.LEVEL')}": "create",
         "app web": "create",
         "job report": "create",
     }

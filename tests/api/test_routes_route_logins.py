@@ -7,12 +7,12 @@ import pytest
 
 from api.http.errors import PermissionDenied
 from consensus.commands import ChangeSettings, DeployApp
-from consensus.log.features import compute_level
+from consensus.log.features import compute_required_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.route_login import RouteLogin
 from runtime.proxy.login import collect_logins
-from runtime.proxy.login_tokens import derive_key, identify_route, make_subject, sign
+from runtime.proxy.login_tokens import compute_route_id, derive_key, make_session_subject, sign
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_delegation import make_key
 
@@ -40,7 +40,7 @@ async def vera(world, admin):
 
 
 def make_ticket(world, url="https://www.wiki.test/admin?a=1", *, left_s=60, path="/admin", kind="ticket"):
-    route_id = identify_route(HttpRoute(domain="*.wiki.test", path=path))
+    route_id = compute_route_id(HttpRoute(domain="*.wiki.test", path=path))
     fields = (
         f"{int(NOW_S + left_s)}.{'A' * 64}.{route_id}.{base64.urlsafe_b64encode(url.encode()).decode().rstrip('=')}"
     )
@@ -51,7 +51,7 @@ async def test_a_member_gets_a_code_without_the_token(world, vera):
     status, answer = await vera.send("POST", PATH, make_ticket(world))
     assert status == 200, answer
     assert answer["url"].startswith(f"https://www.wiki.test/admin?a=1&hivemind_code={int(NOW_S) + 60}.{'A' * 64}.")
-    assert make_subject(world.deps.replica.state.users["vera"]) in answer["url"]
+    assert make_session_subject(world.deps.replica.state.users["vera"]) in answer["url"]
     assert not any(part in answer["url"] for part in vera.headers["Authorization"].split("."))
 
 
@@ -113,7 +113,7 @@ async def test_a_login_needs_the_domain_of_the_dashboard(admin):
 
 def test_older_nodes_never_get_a_route_whose_login_they_would_drop():
     def find_level(app):
-        return compute_level(DeployApp(spec=msgspec.convert(app, AppSpec)))
+        return compute_required_level(DeployApp(spec=msgspec.convert(app, AppSpec)))
 
     assert (find_level(make_app(login=None)), find_level(make_app())) == (3, 4)
 

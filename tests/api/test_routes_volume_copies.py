@@ -16,7 +16,7 @@ from consensus.model.backup import BackupResult, BackupSpec, Dump, S3Target
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport
 from consensus.queries.alerts import raise_alert
-from consensus.queries.backups.recovery import describe_missing
+from consensus.queries.backups.recovery import describe_missing_data
 from consensus.queries.nodes.stranded import describe_stranded
 from hivemind.recovery.missing_resources import list_lost_with_nodes
 from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S
@@ -481,14 +481,14 @@ async def test_all_advice_on_lost_data_fits_the_kind_of_its_backups(world: Any, 
     (lack,) = (each.command for each in list_lost_with_nodes(state, []) if "volume data" in each.what)
     restore = ["reset", "restore"] if is_dump else ["restore"]
     assert list_verbs(lack) == restore
-    assert list_verbs(describe_missing(state, state.volumes["data"], "node-1")) == [*restore, "reset"]
+    assert list_verbs(describe_missing_data(state, state.volumes["data"], "node-1")) == [*restore, "reset"]
     stranded = describe_stranded(state, state.tasks[task_id])
     assert list_verbs(stranded) == (restore if is_dump else ["stop", "restore", "start"])
 
 
 async def test_missing_data_names_the_promotion_first(admin: Any, world: Any) -> None:
     await world.copy("data")
-    await world.do(commands.ReportCopies("node-1", absent=(world.name_copy("data"),)))
+    await world.do(commands.ReportCopies("node-1", absent=(world.choose_copy_name("data"),)))
     volume, (alert,) = await admin.get("/volumes/data"), (await admin.get("/alerts"))["alerts"]
     for text in (volume["message"], alert["message"]):
         assert text.split("`")[1] == "hivemind volume promote data -n default"

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus import commands
-from consensus.model.copy_record import unique_name
+from consensus.model.copy_record import make_unique_engine_name
 from consensus.model.volume_group import StoragePoolReport
 from tests.api.copied_volumes import CopyWorld, mount
 
@@ -43,7 +43,7 @@ async def moving(admin, world, node="node-2"):
 
 async def finish(world):
     group = world.find_group("data")
-    names = {name: unique_name("c1", group.handover.to, name, "moved", pooled=True) for name in group.keys}
+    names = {name: make_unique_engine_name("c1", group.handover.to, name, "moved", pooled=True) for name in group.keys}
     await world.do(commands.StopForHandover(group.id, group.epoch, group.handover.since_s))
     await world.do(commands.FinishHandover(group.id, group.epoch, group.handover.since_s, names))
 

@@ -16,7 +16,7 @@ import api
 from api.app import create_app
 from api.auth import tokens
 from api.auth.identity import ENROLMENT_OPERATIONS
-from api.catalog import all_routes, all_sockets
+from api.catalog import all_routes, list_websocket_routes
 from consensus import commands
 from consensus.authorization.access import Access
 from consensus.queries.security import sealed
@@ -75,7 +75,7 @@ async def knock(world: World, headers: dict[str, str]) -> dict[str, int]:
             found[route.name] = (
                 await client.open(f"/api{concrete(route)}", method=route.method, headers=headers, json={})
             ).status_code
-    for socket in all_sockets():
+    for socket in list_websocket_routes():
         if socket.name not in ENROLMENT_OPERATIONS:
             async with client.websocket(f"/api{concrete(socket)}", headers=headers) as connection:
                 with pytest.raises(WebsocketResponseError) as refusal:
@@ -233,12 +233,12 @@ async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -
     assert (await Person(world, "admin").log_in())[1]["must_enrol"] is True
     assert await key.get("/users")
     assert await (await Person(world, "admin").enrol()).client.get("/users")
-    assert {each.name for each in (*all_routes(), *all_sockets())} >= ENROLMENT_OPERATIONS
+    assert {each.name for each in (*all_routes(), *list_websocket_routes())} >= ENROLMENT_OPERATIONS
 
 
 async def test_the_secret_is_sealed_and_recovery_codes_outlast_its_key(world: World, olga: Person) -> None:
     state = world.fsm.state
-    assert state.second_factors["olga"] in sealed.list_rows(state)
+    assert state.second_factors["olga"] in sealed.list_rows_with_encryption(state)
     assert not re.search("|".join([olga.secret, *olga.recovery_codes]), repr((state.second_factors, state.audit)))
 
     def fail(value: bytes) -> bytes:

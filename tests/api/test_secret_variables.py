@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.substitutions import conceal
+from api.deploy_engine.substitutions import hide_secret_values
 from api.formats.helm.charts.model import RenderedChart
 from consensus.model.app_spec import AppSpec
 from consensus.model.secret_references import expand
@@ -141,7 +141,7 @@ _WORDS = st.lists(st.sampled_from(["HIVE", "SECRET", "$(", ")", "abcd", "abcde",
 def test_a_container_gets_the_text_of_the_files(values: list[str], word: str) -> None:
     apps = {"web": AppSpec(name="web", image="x", command=["run", word])}
     wanted = DesiredObjects(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
-    concealed = conceal(wanted, list(zip("ABC", values, strict=False)))
+    concealed = hide_secret_values(wanted, list(zip("ABC", values, strict=False)))
     spec = concealed.apps["web"]
     variables = {mount.env: concealed.secrets[mount.name].content for mount in spec.secrets}
     assert expand(spec.command[1], variables) == word

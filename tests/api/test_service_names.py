@@ -11,7 +11,7 @@ from consensus import commands
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import LEVEL
 from consensus.model.network import OverlayMode
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 from runtime.tasks.service_links import make_service_links
 
 MANIFESTS = """
@@ -127,7 +127,7 @@ async def test_the_endpoint_mode_of_a_service_changes_without_new_replicas(world
     before = world.fsm.state.apps["shop/db"]
     await deploy(admin, web={}, db={"deploy": {"endpoint_mode": "dnsrr"}})
     after = world.fsm.state.apps["shop/db"]
-    assert (before.spec.own_endpoint_mode, after.spec.own_endpoint_mode) == ("vip", "dnsrr")
+    assert (before.spec.effective_endpoint_mode, after.spec.effective_endpoint_mode) == ("vip", "dnsrr")
     assert after.revision == before.revision
 
 
@@ -184,7 +184,7 @@ async def test_containers_get_the_variables_of_services_that_are_not_headless(wo
     }
     assert make_service_links(state, "other") == {}
     (task,), spec = state.list_app_tasks("cache"), state.apps["cache"].spec
-    made = container_spec(Replica(task=task, spec=spec, cluster_id="c", node_id="n", service_links=links), spec)
+    made = container_spec(ReplicaSettings(task=task, spec=spec, cluster_id="c", node_id="n", service_links=links), spec)
     assert made.args == (f"--peer={host}:6379", "$(date)")
     assert made.env == {**links, "REDIS_PRIMARY_PORT": "mine"}
 

@@ -11,7 +11,7 @@ from consensus.log.features import ADOPTIONS
 from consensus.model.copy_record import is_pooled
 from consensus.queries.apps.hostnames import find_hostname
 from consensus.queries.volumes.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
-from hivemind.orchestrator.stacks.stack_deploys import Step, decide
+from hivemind.orchestrator.stacks.stack_deploys import DeployStep, decide_deploy_step
 from runtime.adoption.inventory import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
 from runtime.engine.base import Inspection, Mount
 from tests.api.conftest import NOW_S, Client, World
@@ -146,7 +146,7 @@ async def test_copies_are_made_in_their_final_place(service, settings, pooled):
     await world.do(commands.StopAdoptedProject("shop/1", adoption.containers))
     await world.do(commands.BindAdoptedVolumes("shop/1"))
     row = world.fsm.state.stack_deploys["shop/1"]
-    assert decide(world.fsm.state, row, NOW_S, 0.0) is Step.START
+    assert decide_deploy_step(world.fsm.state, row, NOW_S, 0.0) is DeployStep.START
     await deploy_steps.start(world.app.dispatcher.services, row)
     state = world.fsm.state
     assert len(state.resolve_spec(next(iter(state.tasks.values()))).all_volumes) == 3

@@ -124,7 +124,7 @@ def test_everyday_middlewares_have_routes_and_no_warning(name):
         route = max(routes, key=lambda each: (each.exact, len(each.path)))
         whole = request.removeprefix(url.netloc)
         if route.redirection is None:
-            assert (whole.removeprefix(route.stripped) or "/") == outcome
+            assert (whole.removeprefix(route.stripped_prefix) or "/") == outcome
         else:
             assert route.redirection.to + ("" if route.exact else whole) == outcome
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.deploy_engine.substitutions import conceal, warn_of_exposed_secrets
+from api.deploy_engine.substitutions import hide_secret_values, warn_of_exposed_secrets
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
@@ -108,7 +108,7 @@ async def test_during_an_upgrade_new_settings_are_ignored_or_withhold_their_rout
 def test_a_decrypted_value_in_a_header_is_reported_and_stays_hidden_elsewhere():
     services = compose(secure("r", middlewares="m") | define(headers_customrequestheaders_X__Key="long-token"))
     services["one"]["environment"] = {"KEY": "long-token"}
-    result = conceal(translate(services), [("DECRYPTED_KEY", "long-token")])
+    result = hide_secret_values(translate(services), [("DECRYPTED_KEY", "long-token")])
     assert result.apps["one"].env == {"KEY": "$(HIVEMIND_SECRET_DECRYPTED_KEY)"}
     (note,) = warn_of_exposed_secrets(result.apps["one"], {"HIVEMIND_SECRET_DECRYPTED_KEY": "long-token"})
     assert "one: routes: shows the secret variable DECRYPTED_KEY" in str(note)

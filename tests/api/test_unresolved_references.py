@@ -15,7 +15,7 @@ import trio.testing
 from msgspec import inspect
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.substitutions import conceal
+from api.deploy_engine.substitutions import hide_secret_values
 from api.formats.helm.charts.model import RenderedChart
 from consensus import commands
 from consensus.log.features import LEVEL
@@ -101,7 +101,7 @@ def test_a_reference_is_found_in_every_field_and_a_value_resolves_it_where_the_a
         (found,) = find_in_fields(spec)
         assert found.variable == "KEY"
         wanted = DesiredObjects(apps={"x": spec}, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
-        left = list(find_in_fields(conceal(wanted, [("KEY", "value")]).apps["x"]))
+        left = list(find_in_fields(hide_secret_values(wanted, [("KEY", "value")]).apps["x"]))
         assert left == ([] if found.is_expandable else [found])
         expandable.append(found.is_expandable)
     assert expandable.count(True) > 20

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.deploy_engine.settings_store import SettingsStore, read_settings
-from api.deploy_engine.substitutions import name_secret
+from api.deploy_engine.substitutions import derive_secret_name
 from consensus import commands as c
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import LEVEL
@@ -231,7 +231,7 @@ async def test_a_deploy_without_permission_on_secrets_gets_only_the_values_of_th
         assert [world.deps.secret_values.open(state, row.name, row.version) for row in rows] == [value.encode()] * 2
         await must(admin, "DELETE", "/stacks/shop")
 
-    own, other = name_secret("variable", "HIVEMIND_SECRET_KEY"), "variable.other-123456"
+    own, other = derive_secret_name("variable", "HIVEMIND_SECRET_KEY"), "variable.other-123456"
     for status, error in (
         await deploy({own: {"content": "chosen"}}, environment={}, secrets=[{"source": own}]),
         await deploy({other: {"content": "chosen"}}, secrets=[{"source": other}]),

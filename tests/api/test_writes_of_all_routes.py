@@ -17,7 +17,7 @@ from api.resources.effects import commits_once
 from api.resources.route import Route
 from consensus.apply.origin import OVERTAKEN
 from consensus.log.errors import Unavailable
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from consensus.store.state import State
 from tests.api.conftest import Client, World
 from tests.api.valid_requests import ValidRequest, prepare_request
@@ -31,8 +31,8 @@ def depose(world: World, patch: pytest.MonkeyPatch) -> None:
     """Make the node a leader that no quorum confirms. Forwarded proposals would commit, as after a repaired link."""
     propose = world.proposer.propose
 
-    async def forward(command: Any, *, still_leads: Any = None, **options: Any) -> Committed:
-        return Committed(0, OVERTAKEN) if still_leads else await propose(command, **options)
+    async def forward(command: Any, *, still_leads: Any = None, **options: Any) -> CommittedCommand:
+        return CommittedCommand(0, OVERTAKEN) if still_leads else await propose(command, **options)
 
     async def ask(*, confirmed: bool = False) -> None:
         if confirmed:
@@ -102,11 +102,11 @@ async def test_a_later_write_does_not_change_the_response(route: Route[Any], mon
                 world.fsm.state = before
             return committed
 
-        with repeatable.seeded(b"seed"):
+        with repeatable.use_seed(b"seed"):
             expected = await (await request.send()).get_json()
         world.fsm.restore(snapshot)
         world.proposer.propose = propose_and_undo
-        with repeatable.seeded(b"seed"):
+        with repeatable.use_seed(b"seed"):
             assert await (await request.send()).get_json() == expected
         assert expected["success"]
 

@@ -26,7 +26,7 @@ from api.interfaces.upgrade import UpgradeStatus
 from api.openapi.examples import make_example
 from api.resources.route import Route
 from consensus import commands
-from consensus.model.copy_record import Comparison, unique_name
+from consensus.model.copy_record import Comparison, make_unique_engine_name
 from consensus.model.deployment import Move
 from runtime.user_urls import UserUrls
 from tests.api.conftest import NOW_S
@@ -145,12 +145,12 @@ async def _add_helm_test(world: PopulatedWorld) -> None:
 
 
 async def _replace_data(world: PopulatedWorld) -> None:
-    world.volumes.engine_name = unique_name("c1", "node-1", "demo", "restored")
+    world.volumes.engine_name = make_unique_engine_name("c1", "node-1", "demo", "restored")
     await world.send("POST", "/volumes/demo/rollback", {"snapshot": "before"})
 
 
 async def _lose_data(world: PopulatedWorld) -> None:
-    await world.do(commands.ReportCopies("node-1", absent=(world.name_copy("demo"),)))
+    await world.do(commands.ReportCopies("node-1", absent=(world.choose_copy_name("demo"),)))
 
 
 async def _lose_writer(world: PopulatedWorld) -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.deploying.build_context import read_context
+from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import is_added_dockerfile
 from runtime.pipelines import workspace
@@ -109,7 +109,7 @@ def ask_docker(docker_host: str, folder: Path, dockerfile: str) -> Entries | str
 def pack_folder(folder: Path, dockerfile: str) -> Entries | None:
     pieces: list[bytes] = []
     try:
-        call_unprivileged(lambda: read_context(folder, dockerfile).write(pieces.append))
+        call_unprivileged(lambda: read_build_context(folder, dockerfile).write(pieces.append))
     except (InvalidInput, PermissionError):
         return None
     return list_entries(b"".join(pieces))

@@ -77,7 +77,7 @@ def listed() -> dict[str, Listed]:
 
 def level_of(field: Field) -> int:
     """The feature level of a field according to consensus/log/features.py."""
-    return max(features.get_first_level(field.kind), features.FIELDS_SINCE.get((field.kind, field.name), 1))
+    return max(features.get_introducing_level(field.kind), features.FIELDS_SINCE.get((field.kind, field.name), 1))
 
 
 def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
@@ -97,7 +97,7 @@ def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
                 "consensus/log/features.py; if nothing that is applied depends on it, write `kept` after it in the list"
             )
         elif (
-            entry.level > max(1, features.get_first_level(field.kind))
+            entry.level > max(1, features.get_introducing_level(field.kind))
             and not field.has_default
             and field.kind not in new_structs
         ):

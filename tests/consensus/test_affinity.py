@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.model.affinity import affinity_labels, parse_affinity
+from consensus.model.affinity import make_affinity_labels, parse_affinity
 from consensus.model.node import Node
 from tests.consensus.making import facts
 
@@ -32,7 +32,7 @@ NODE = Node(id="n1", facts=facts(1, role="frontend", zone="a"), labels={"zone": 
     ],
 )
 def test_all_terms_must_hold(text: str, holds: bool) -> None:
-    labels = affinity_labels(NODE)
+    labels = make_affinity_labels(NODE)
     assert all(term.holds(labels) for term in parse_affinity(text)) is holds
 
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.clock import LEAP_S, SETTLED_S, Clock, Reading, Record
+from consensus.clock import LEAP_S, SETTLED_S, Clock, Reading, StoredClockState
 from consensus.clock_steps import TOLERANCE_S
 
 ERRORS_S = (3600, -3600, 365 * 86400, -365 * 86400)
@@ -68,7 +68,7 @@ def test_a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_others(coun
     machines.compare(60)
     machines.errors_s[0] = error_s
     machines.clocks[0] = machines.start(0)
-    assert not machines.clocks[0].is_reliable
+    assert not machines.clocks[0].can_sign_certificates
     for seconds in (0, 10 * SETTLED_S):
         machines.compare(seconds)
         assert (machines.list_errors(), round(machines.clocks[0].error_s)) == ([0] * count, error_s)
@@ -157,7 +157,7 @@ def test_only_the_listed_modules_read_the_clock_of_the_machine():
 def boot(error_s, off_s):
     """Start a single node whose previous daemon had the right time, `off_s` ago."""
     machines = Machines(error_s)
-    machines.clocks[0].start(record=Record(machines.true_s - off_s))
+    machines.clocks[0].start(record=StoredClockState(machines.true_s - off_s))
     return machines, machines.clocks[0]
 
 
@@ -165,16 +165,16 @@ def boot(error_s, off_s):
 def test_a_wrong_clock_at_a_boot_neither_goes_back_nor_expires_anything(error_s):
     machines, clock = boot(error_s, off_s=60)
     machines.compare(100)
-    assert (clock.is_doubted, clock.is_trusted) == (True, False)
+    assert (clock.has_unconfirmed_jump, clock.is_trusted) == (True, False)
     assert clock.limit_s(clock.now_s()) == machines.true_s - 60 <= clock.now_s()
     machines.errors_s[0] = 0
     assert machines.list_errors() == [0]
 
 
 def test_a_long_outage_is_believed_once_the_clock_has_settled():
-    assert not boot(0, off_s=60)[1].is_doubted
+    assert not boot(0, off_s=60)[1].has_unconfirmed_jump
     machines, clock = boot(0, off_s=3e7)
-    assert (machines.list_errors(), clock.is_doubted) == ([0], True)
+    assert (machines.list_errors(), clock.has_unconfirmed_jump) == ([0], True)
     machines.compare(SETTLED_S)
     assert clock.limit_s(machines.true_s) == machines.true_s
 

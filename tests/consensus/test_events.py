@@ -15,8 +15,8 @@ from consensus.log.features import LEVEL
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.replica.events import EventLog, Gap, History
-from consensus.replica.follow import follow, format_event_id, resume_position
+from consensus.replica.events import EventGap, EventHistory, EventLog
+from consensus.replica.follow import find_resume_position, follow, format_event_id
 from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import Feed, running, spec
 
@@ -27,7 +27,7 @@ def event(index: int, number: int = 0) -> Event:
 
 def types(feed: Feed, after: EventPosition) -> list[str]:
     result = feed.fsm.events.read_after(after)
-    assert not isinstance(result, Gap)
+    assert not isinstance(result, EventGap)
     return [e.type.value for e in result]
 
 
@@ -42,12 +42,12 @@ def test_reading_after_a_position_returns_all_later_events_or_a_gap(
         everything += batch
     position, got = EventPosition(since, 0), list[Event]()
     result = log.read_after(position, most=3)
-    if isinstance(result, Gap):
+    if isinstance(result, EventGap):
         assert result.after == position < result.until
         position = result.until
         result = log.read_after(position, most=3)
     while result:
-        assert not isinstance(result, Gap)
+        assert not isinstance(result, EventGap)
         got += result
         result = log.read_after(got[-1].position, most=3)
     assert got == [e for e in everything if e.position > position]
@@ -62,9 +62,9 @@ def test_a_snapshot_keeps_the_newest_events_and_the_end_of_the_gap() -> None:
     assert [e.position.index for e in history.events] == list(range(6, 16))
     assert history.forgotten == EventPosition(5, 0)
     restored = EventLog(history, remembered=10)
-    assert restored.read_after(EventPosition(3, 0)) == Gap(EventPosition(3, 0), EventPosition(5, 0))
+    assert restored.read_after(EventPosition(3, 0)) == EventGap(EventPosition(3, 0), EventPosition(5, 0))
     assert restored.read_after(EventPosition(5, 0)) == list(history.events)
-    assert EventLog(History(), remembered=10).newest == EventPosition(0, 0)
+    assert EventLog(EventHistory(), remembered=10).newest == EventPosition(0, 0)
 
 
 def test_ids_name_epoch_index_and_number() -> None:
@@ -81,11 +81,11 @@ def test_resuming_continues_after_the_id_and_starts_over_for_another_epoch() -> 
     feed = Feed()
     feed.add_nodes(2)
     newest = feed.fsm.events.newest
-    assert resume_position(feed.fsm, None) == newest
-    assert resume_position(feed.fsm, "e1.3.0") == EventPosition(3, 0)
-    assert resume_position(feed.fsm, "e0.900.0") == EventPosition(0, 0)
+    assert find_resume_position(feed.fsm, None) == newest
+    assert find_resume_position(feed.fsm, "e1.3.0") == EventPosition(3, 0)
+    assert find_resume_position(feed.fsm, "e0.900.0") == EventPosition(0, 0)
     with pytest.raises(ValueError, match="event id"):
-        resume_position(feed.fsm, "yesterday")
+        find_resume_position(feed.fsm, "yesterday")
 
 
 async def test_following_yields_past_and_new_events_exactly_once() -> None:
@@ -119,7 +119,7 @@ async def test_a_client_can_resume_on_another_node() -> None:
     everything = feed.fsm.events.read_after(EventPosition(0, 0))
     assert isinstance(everything, list)
     for i, last in enumerate(everything):
-        position = resume_position(other, format_event_id(feed.fsm, last.position))
+        position = find_resume_position(other, format_event_id(feed.fsm, last.position))
         assert other.events.read_after(position) == everything[i + 1 :]
 
 
@@ -128,7 +128,7 @@ def test_a_follower_that_is_too_slow_gets_a_gap() -> None:
     for i in range(1, 30):
         log.append([event(i)])
     gap = log.read_after(EventPosition(2, 0))
-    assert isinstance(gap, Gap)
+    assert isinstance(gap, EventGap)
     rest = log.read_after(gap.until)
     assert isinstance(rest, list)
     assert rest[-1].position.index == 29

@@ -54,12 +54,12 @@ def founded() -> Feed:
 
 @pytest.mark.usefixtures("newer")
 def test_a_command_needs_the_level_of_its_newest_part() -> None:
-    assert features.compute_level(c.DeployApp(spec("web"))) == 1
-    assert features.compute_level(ROTATE) == 2
-    assert features.compute_level(c.Batch([c.DeployApp(spec("web")), ROTATE])) == 2
+    assert features.compute_required_level(c.DeployApp(spec("web"))) == 1
+    assert features.compute_required_level(ROTATE) == 2
+    assert features.compute_required_level(c.Batch([c.DeployApp(spec("web")), ROTATE])) == 2
     for message, level in (("", 1), ("died", 2)):
         report = c.TaskReport("web.1.a", TaskStatus(message=message))
-        assert features.compute_level(c.ReportTasks("n1", [report], [])) == level
+        assert features.compute_required_level(c.ReportTasks("n1", [report], [])) == level
 
 
 def test_fields_with_default_values_need_no_level() -> None:
@@ -68,15 +68,18 @@ def test_fields_with_default_values_need_no_level() -> None:
     test = ABTesting(variants=[Variant(image="web:2", percentage=50)], hooks=hooks)
     plain = [c.DeployApp(spec("web")), c.CreateJob(JobSpec(name="job", image="job:1"))]
     plain.append(c.CreateDeployment("web", Change(image="web:2"), test))
-    assert [features.compute_level(command) for command in plain] == [1, 1, 1]
-    assert features.compute_level(c.DeployApp(spec("web", image_architectures=["amd64"]))) == 2
+    assert [features.compute_required_level(command) for command in plain] == [1, 1, 1]
+    assert features.compute_required_level(c.DeployApp(spec("web", image_architectures=["amd64"]))) == 2
 
 
 def test_a_value_needs_the_level_since_which_the_field_may_have_its_type() -> None:
     for command, level in (("true", 1), (["true"], 3)):
-        assert features.compute_level(c.DeployApp(spec("web", health_check=HealthCheck(command=command)))) == level
+        assert (
+            features.compute_required_level(c.DeployApp(spec("web", health_check=HealthCheck(command=command))))
+            == level
+        )
     for port, level in ((80, 1), ("http", 3)):
-        assert features.compute_level(c.UpdateService(name="web", ports=[ServicePort(80, port)])) == level
+        assert features.compute_required_level(c.UpdateService(name="web", ports=[ServicePort(80, port)])) == level
 
 
 def test_the_level_is_raised_once_all_nodes_support_it_and_never_lowered() -> None:
@@ -179,7 +182,7 @@ def test_entries_of_level_one_are_encoded_without_a_level() -> None:
 def test_the_first_command_may_use_the_level_that_it_sets() -> None:
     """FoundCluster sets the cluster's feature level, so no level exists before it."""
     founding = c.FoundCluster(replace(CLUSTER, network=Network(service_range="10.9.0.0/16")), ADMIN)
-    assert features.compute_level(founding) == 1
+    assert features.compute_required_level(founding) == 1
     feed = Feed(StateMachine())
     feed.accepted(founding, c.CreateService(name="web"))
     assert feed.state.services["web"].virtual_ip.startswith("10.9.")

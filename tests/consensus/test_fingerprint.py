@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.replica.fingerprint import sum_rows
+from consensus.replica.fingerprint import sum_row_hashes
 from consensus.replica.snapshot import KEYED_TABLES, StateDamaged
 from consensus.replica.state_machine import CHECKPOINT_ENTRIES, CHECKPOINTS_KEPT, StateMachine
 from tests.consensus.making import Feed, spec
@@ -26,7 +26,7 @@ def test_the_incremental_fingerprint_equals_one_computed_from_all_rows(seed: int
     for _ in range(steps):
         command = random_command(rng, feed.state)
         feed(command)
-        assert feed.fsm.fingerprint.rows == sum_rows(feed.state, KEYED_TABLES), command
+        assert feed.fsm.fingerprint.rows == sum_row_hashes(feed.state, KEYED_TABLES), command
 
 
 @given(seeds, st.integers(0, 60), st.integers(1, 60))

@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
-from consensus.model.image_scan import Finding, ImageScan, Severity, pack, registry_of, scan_key
+from consensus.model.image_scan import Finding, ImageScan, Severity, compress_findings, registry_of, scan_key
 from consensus.model.job import JobSpec
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 from consensus.model.strategy import ABTesting, Simple, Variant
@@ -29,7 +29,12 @@ FINDINGS = {
 
 def scan(key: str, findings: list[Finding], *, data_s: float = 100.0) -> ImageScan:
     return ImageScan(
-        key=key, image="busybox", node_id="node-1", scanned_at_s=data_s, data_updated_at_s=data_s, packed=pack(findings)
+        key=key,
+        image="busybox",
+        node_id="node-1",
+        scanned_at_s=data_s,
+        data_updated_at_s=data_s,
+        packed=compress_findings(findings),
     )
 
 

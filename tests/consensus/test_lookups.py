@@ -11,7 +11,11 @@ from consensus.model.dependency import Dependency
 from consensus.model.mounts import VolumeMount
 from consensus.queries.apps.stop_order import has_dependents
 from consensus.queries.namespaces import NAMED_TABLES
-from consensus.queries.volumes.volume_groups import list_mounted, list_mounted_with, map_companions
+from consensus.queries.volumes.volume_groups import (
+    list_connected_volume_sets,
+    list_mounted_volume_sets,
+    map_comounted_volumes,
+)
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
 from consensus.store.indexes import rebuild_indexes
@@ -52,9 +56,9 @@ def test_queries_equal_scans_after_any_commands(seed):
         for namespace in ("default", "shop"):
             scanned = [key for key in getattr(state, table) if find_namespace(state, table, key) == namespace]
             assert list_keys(state, table, namespace) == sorted(scanned)
-    companions = map_companions(list_mounted(state))
+    companions = map_comounted_volumes(list_mounted_volume_sets(state))
     for name in (*state.volumes, "v1-1", "a-b-2"):
-        assert map_companions(list_mounted_with(state, [name])).get(name) == companions.get(name)
+        assert map_comounted_volumes(list_connected_volume_sets(state, [name])).get(name) == companions.get(name)
         users = {t.id for t in state.tasks.values() if any(m.name == name for m in state.resolve_spec(t).all_volumes)}
         assert {task.id for task in state.list_volume_users(name)} == users
     for app in state.apps.values():

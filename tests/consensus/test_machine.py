@@ -321,14 +321,14 @@ def test_listeners_get_the_names_of_changed_apps() -> None:
     def listener(apps: Any) -> None:
         notified.append(set(apps))
 
-    feed.fsm.on_touch(listener)
+    feed.fsm.add_app_change_listener(listener)
     feed.accepted(c.AddNode("n1", facts()), c.DeployApp(spec("web")), c.DeployApp(spec("api")), c.RestartApp("web"))
     feed(c.ScaleApp("none", 1))
     assert notified == [{"web"}, {"api"}, {"web"}]
     notified.clear()
     feed.fsm.restore(feed.fsm.freeze()())
     assert notified == [{"web", "api"}]
-    feed.fsm.off_touch(listener)
+    feed.fsm.remove_app_change_listener(listener)
     feed.accepted(c.DeleteApp("web"))
     assert len(notified) == 1
 
@@ -338,7 +338,7 @@ def test_a_snapshot_changes_the_apps_that_it_no_longer_has() -> None:
     feed, behind, notified = Feed(), StateMachine(), list[set[str]]()
     feed.accepted(c.AddNode("n1", facts()), c.DeployApp(spec("web")), c.DeployApp(spec("api")))
     behind.restore(feed.fsm.freeze()())
-    behind.on_touch(lambda apps: notified.append(set(apps)))
+    behind.add_app_change_listener(lambda apps: notified.append(set(apps)))
     feed.accepted(c.DeleteApp("web"))
     behind.restore(feed.fsm.freeze()())
     assert notified == [{"web", "api"}]

@@ -12,9 +12,9 @@ from consensus.store.names import (
     find_key,
     find_or_make_key,
     make_key,
-    make_reference,
+    make_shortest_reference,
     resolve_reference,
-    resolve_typed_name,
+    resolve_user_given_name,
 )
 
 NAMESPACES = st.sampled_from(["default", "shop", "dev", "web"])
@@ -69,7 +69,7 @@ def test_an_unqualified_name_means_the_row_in_default_or_the_only_visible_one(
     rows = Rows(legacy, new)
 
     def typed(reference: str, namespace: str | None = None) -> str:
-        return resolve_typed_name(
+        return resolve_user_given_name(
             rows.homes.get, rows.homes, reference, namespace=namespace, sees=readable.__contains__
         )
 
@@ -94,7 +94,7 @@ def test_references_are_as_short_as_possible_and_resolve_to_the_same_row(
 ) -> None:
     rows = Rows(legacy, new)
     for (owner, name), key in rows.keys.items():
-        written = make_reference(rows.homes.get, namespace, key)
+        written = make_shortest_reference(rows.homes.get, namespace, key)
         assert resolve_reference(rows.homes.get, namespace, written, sees=lambda _: True) == key
         assert written == name or owner != namespace
 

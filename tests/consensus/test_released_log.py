@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from consensus.log.entry import decode
-from consensus.log.features import compute_level
+from consensus.log.features import compute_required_level
 from consensus.raft import offline
 from consensus.replica import snapshot
 from consensus.store.tables import TABLES
@@ -63,7 +63,7 @@ def test_a_release_gets_the_same_from_random_commands(released_consensus: Path, 
     """While a cluster is upgraded, nodes of both versions apply the same entries."""
     rng, feed = random.Random(seed), Feed(level=released_level)
     for _ in range(3000):
-        if compute_level(command := random_command(rng, feed.state)) <= released_level:
+        if compute_required_level(command := random_command(rng, feed.state)) <= released_level:
             feed(command)
     assert feed.state.feature_level == released_level
     there = replay_in_process(feed.entries, PYTHONPATH=str(released_consensus))

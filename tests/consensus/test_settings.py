@@ -9,9 +9,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.model.http_route import ascii_domain, valid_domain
+from consensus.model.http_route import ascii_domain, validate_domain
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import Setting, kinds, section_of
+from consensus.model.setting import Setting, kinds, read_settings_section
 from consensus.outcomes import Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
@@ -30,10 +30,10 @@ def test_a_setting_applies_until_it_is_unset_and_survives_a_snapshot() -> None:
     again = StateMachine()
     again.restore(feed.fsm.freeze()())
     for state in (feed.state, again.state):
-        section = section_of(state.settings, SchedulerSettings)
+        section = read_settings_section(state.settings, SchedulerSettings)
         assert section == SchedulerSettings(strategy="BestFit", cpu_overcommit_ratio=2.0)
     feed.accepted(c.UnsetSetting("scheduler.strategy"), c.UnsetSetting("scheduler.strategy"))
-    assert section_of(feed.state.settings, SchedulerSettings).strategy == "WorstFit"
+    assert read_settings_section(feed.state.settings, SchedulerSettings).strategy == "WorstFit"
 
 
 @pytest.mark.parametrize(
@@ -73,10 +73,10 @@ def test_a_setting_is_unknown_until_all_nodes_support_it() -> None:
 )
 @example("domains.api", "A.B")
 def test_values_stored_by_other_versions_are_valid_or_replaced_by_the_default(key: str, value: Any) -> None:
-    section = section_of(Map({key: Setting(key=key, value=value, set_at_s=1.0)}), kinds()[key].section)
+    section = read_settings_section(Map({key: Setting(key=key, value=value, set_at_s=1.0)}), kinds()[key].section)
     found = getattr(section, key.partition(".")[2])
     if key == "domains.api" and found:
-        assert found == valid_domain(ascii_domain(value))
+        assert found == validate_domain(ascii_domain(value))
     else:
         assert found in (value, kinds()[key].default)
 

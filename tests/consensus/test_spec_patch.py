@@ -18,9 +18,9 @@ from consensus.model.spec_patch import (
     apply_patch,
     combine_patches,
     format_patch,
-    is_named_by,
+    get_value_at_path,
+    matches_dotted_name,
     parse_patch,
-    read_path,
 )
 
 WORDS = st.sampled_from(["a", "b", "c.d"])
@@ -40,7 +40,7 @@ SPECS = st.builds(
 
 def compare(old, new):
     """Return the patch from `old` to `new`, after it has been sent and stored."""
-    sent = format_patch(FieldValue(path, read_path(new, path)) for path in list_differences(old, new))
+    sent = format_patch(FieldValue(path, get_value_at_path(new, path)) for path in list_differences(old, new))
     entries = combine_patches((), parse_patch(msgspec.json.decode(msgspec.json.encode(sent))))
     return msgspec.json.decode(msgspec.json.encode(entries), type=tuple[FieldValue, ...])
 
@@ -77,7 +77,7 @@ def test_fields_that_a_service_lacks_are_reported_and_skipped():
 
 
 def test_names_match_only_whole_keys():
-    assert [is_named_by(("labels", "a.b"), name) for name in ("labels", "labels.a", "labels.a.b")] == [
+    assert [matches_dotted_name(("labels", "a.b"), name) for name in ("labels", "labels.a", "labels.a.b")] == [
         True,
         False,
         True,

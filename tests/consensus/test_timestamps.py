@@ -14,9 +14,15 @@ from consensus import commands as c
 from consensus.model.cluster import Cluster
 from consensus.model.second_factor import MAX_LOCKOUT_S, SecondFactor
 from consensus.model.user import ApiKey, Role
-from consensus.queries.future_times import list_future_s, restart_waits
+from consensus.queries.future_times import list_row_future_timestamps, reset_future_waits
 from consensus.store.tables import TABLES
-from consensus.store.timestamps import USES, Use, change_times, find_use, list_rows
+from consensus.store.timestamps import (
+    USES,
+    TimestampPurpose,
+    find_timestamp_purpose,
+    list_rows_with_timestamps,
+    map_timestamps,
+)
 from tests.consensus.entry_fields import fields
 from tests.consensus.making import ADMIN, Feed
 from tests.consensus.random_commands import random_command
@@ -69,7 +75,7 @@ def test_every_timestamp_of_the_state_is_classified():
     rows = (Cluster, *(table.row for table in TABLES.values()))
     found = {(each.kind, each.name) for row in rows for each in fields(row)}
     timed = {each for each in found if re.search(r"(_s|_ms|_ns|_at|\buntil|\bsince|\btime|\bexpires)$", each[1])}
-    unknown = {f"{kind.__name__}.{name}" for kind, name in timed if find_use(kind, name) is None}
+    unknown = {f"{kind.__name__}.{name}" for kind, name in timed if find_timestamp_purpose(kind, name) is None}
     assert unknown == NOT_SECONDS.keys(), "add it to consensus/store/timestamps.py"
     assert not USES.keys() - {each for kind, name in timed for each in (name, f"{kind.__name__}.{name}")}
 
@@ -84,11 +90,11 @@ def test_every_module_that_stores_times_elsewhere_is_classified():
     assert sorted(OUTSIDE_THE_STATE.keys() - texts.keys()) == []
 
 
-def list_times(state, uses=(Use.EVENT, Use.WAIT)):
+def list_times(state, uses=(TimestampPurpose.EVENT, TimestampPurpose.WAIT)):
     found = {}
-    for table, row in list_rows(state):
+    for table, row in list_rows_with_timestamps(state):
         times = found.setdefault((table, getattr(row, TABLES[table].key) if table in TABLES else ""), [])
-        change_times(row, lambda _, use, at_s, times=times: times.append((use, at_s)) or at_s)
+        map_timestamps(row, lambda _, use, at_s, times=times: times.append((use, at_s)) or at_s)
     return [each for key in sorted(found, key=str) for each in found[key] if each[0] in uses]
 
 
@@ -99,9 +105,12 @@ def test_a_rewind_keeps_the_order_and_leaves_nothing_in_the_future(error_s):
     for number in range(400):
         feed(random_command(rng, feed.state), time_s=1000.0 + number + (error_s if number >= 150 else 0))
     command, before = c.RewindTimes(6060.0, 5990.0), feed.state
-    assert len({table for table, row in list_rows(before) if list_future_s(row, command)}) >= 5
+    assert (
+        len({table for table, row in list_rows_with_timestamps(before) if list_row_future_timestamps(row, command)})
+        >= 5
+    )
     feed.accepted(command)
-    assert not any(list_future_s(row, command) for _, row in list_rows(feed.state))
+    assert not any(list_row_future_timestamps(row, command) for _, row in list_rows_with_timestamps(feed.state))
     pairs = sorted({(old, new) for (_, old), (_, new) in zip(list_times(before), list_times(feed.state), strict=True)})
     assert [new for _, new in pairs] == sorted({new for _, new in pairs})
     assert all(old == new for old, new in pairs if old < 6000)
@@ -121,16 +130,18 @@ def test_restarting_waits_changes_no_event_and_no_expiry():
         feed(random_command(rng, feed.state), time_s=YEAR_S + number)
     command, before = c.RewindWaits(6060.0, 6000.0), feed.state
     feed.accepted(command)
-    assert list_times(feed.state, [Use.EVENT, Use.EXPIRY]) == list_times(before, [Use.EVENT, Use.EXPIRY])
-    assert list_times(feed.state, [Use.WAIT]) != list_times(before, [Use.WAIT])
-    assert all(restart_waits(row, command) is row for _, row in list_rows(feed.state))
+    assert list_times(feed.state, [TimestampPurpose.EVENT, TimestampPurpose.EXPIRY]) == list_times(
+        before, [TimestampPurpose.EVENT, TimestampPurpose.EXPIRY]
+    )
+    assert list_times(feed.state, [TimestampPurpose.WAIT]) != list_times(before, [TimestampPurpose.WAIT])
+    assert all(reset_future_waits(row, command) is row for _, row in list_rows_with_timestamps(feed.state))
 
 
 @pytest.mark.parametrize(("left_s", "kept_s"), [(MAX_LOCKOUT_S, MAX_LOCKOUT_S), (YEAR_S, 0.0)])
 def test_only_an_impossibly_long_lockout_is_ended(left_s, kept_s):
     required = {each.name: None for each in msgspec.structs.fields(SecondFactor) if each.required}
     factor = SecondFactor(**required, locked_until_s=6000.0 + left_s)
-    assert restart_waits(factor, c.RewindWaits(6060.0, 6000.0)).locked_until_s == 6000.0 + kept_s
+    assert reset_future_waits(factor, c.RewindWaits(6060.0, 6000.0)).locked_until_s == 6000.0 + kept_s
 
 
 def make_key(name, created_s):

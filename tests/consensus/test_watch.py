@@ -6,11 +6,11 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from consensus.replica.watch import Watch
+from consensus.replica.watch import AppliedIndexWatch
 
 
 async def test_a_task_is_woken_only_when_its_condition_holds(nursery):
-    watch, callers, done = Watch(), [], trio.Event()
+    watch, callers, done = AppliedIndexWatch(), [], trio.Event()
 
     def is_reached():
         callers.append(trio.lowlevel.current_task().name)
@@ -30,7 +30,7 @@ async def test_a_task_is_woken_only_when_its_condition_holds(nursery):
 
 
 async def test_a_condition_that_has_ended_before_the_task_runs_is_awaited_again():
-    watch = Watch()
+    watch = AppliedIndexWatch()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch.wait_until, lambda: watch.index % 2)
         await wait_all_tasks_blocked()
@@ -42,7 +42,7 @@ async def test_a_condition_that_has_ended_before_the_task_runs_is_awaited_again(
 
 
 async def test_the_error_of_a_condition_is_raised_in_its_task_and_others_go_on():
-    watch = Watch()
+    watch = AppliedIndexWatch()
 
     async def fail():
         with pytest.raises(ZeroDivisionError):
@@ -57,7 +57,7 @@ async def test_the_error_of_a_condition_is_raised_in_its_task_and_others_go_on()
 
 
 async def test_the_condition_of_a_cancelled_wait_is_not_called_again(autojump_clock):
-    watch, calls = Watch(), []
+    watch, calls = AppliedIndexWatch(), []
     with trio.move_on_after(1):
         await watch.wait_until(lambda: calls.append(watch.index))
     watch.advance(1)

@@ -9,13 +9,13 @@ import pytest
 from playwright.sync_api import Error as PlaywrightError
 from playwright.sync_api import Page, expect
 
-from hivemind.dashboard import static_files
+from hivemind.dashboard import load_static_files
 from tests.dashboard.conftest import MARKUP
 from tests.support.browser import faults, open_from_menu
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
-LIST = static_files()["/pages.js"].body.decode()
+LIST = load_static_files()["/pages.js"].body.decode()
 PAGES = [
     *re.findall(r'\bpath: "([a-z-]*)"', LIST),
     *(f"apps/web{tab}" for tab in ("", "/logs", "/terminal", "/revisions", "/settings")),

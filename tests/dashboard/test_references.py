@@ -11,10 +11,12 @@ from api.catalog import all_routes
 from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.alert import AlertKind
 from hivemind.cli.main import cli
-from hivemind.dashboard import static_files
+from hivemind.dashboard import load_static_files
 
 SCRIPTS = {
-    path: file.body.decode() for path, file in static_files().items() if path.endswith(".js") and "/vendor/" not in path
+    path: file.body.decode()
+    for path, file in load_static_files().items()
+    if path.endswith(".js") and "/vendor/" not in path
 }
 
 

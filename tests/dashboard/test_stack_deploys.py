@@ -9,7 +9,7 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from tests.dashboard.conftest import MARKUP
 from tests.support.browser import faults, load, open_tab
 
@@ -126,7 +126,7 @@ def test_a_cluster_with_older_nodes_still_deploys_after_a_warning(open_page, clu
             if not (message.get("body") or {}).get("atomic"):
                 node.send(text)
                 return
-            error = {"code": "CONFLICT", "message": refuse_level(5, 6).message}
+            error = {"code": "CONFLICT", "message": refuse_feature_level(5, 6).message}
             socket.send(json.dumps({"id": message["id"], "status": 409, "body": {"error": error}}))
 
         socket.on_message(ask)

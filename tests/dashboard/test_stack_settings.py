@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import expect
 
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from tests.dashboard.conftest import MARKUP
 from tests.dashboard.test_pages import visit
 from tests.support.browser import faults, load, open_tab
@@ -230,7 +230,7 @@ def test_an_edit_is_a_manual_change_until_all_nodes_are_upgraded(open_page: Any,
             if (message := json.loads(text)).get("method") != "PATCH":
                 node.send(text)
                 return
-            error = {"code": "CONFLICT", "message": refuse_level(7, 8).message}
+            error = {"code": "CONFLICT", "message": refuse_feature_level(7, 8).message}
             socket.send(json.dumps({"id": message["id"], "status": 409, "body": {"error": error}}))
 
         socket.on_message(ask)

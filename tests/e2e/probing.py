@@ -16,7 +16,7 @@ import dns.rcode
 import dns.rdatatype
 from dns.exception import DNSException
 
-from runtime.network.namespaces import in_network_of
+from runtime.network.namespaces import run_in_netns_of
 from tests.e2e.lab_cluster import LabCluster
 
 ENGINE_RESOLVER = "127.0.0.11"
@@ -41,7 +41,7 @@ def _is_same(one: str, other: str) -> bool:
 def open_socket(pid: int | None, address: str, kind: socket.SocketKind, timeout_s: float | None) -> socket.socket:
     """A socket for `address` in the network of the process `pid`, or in that of the test."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    opened = socket.socket(family, kind) if pid is None else in_network_of(pid, lambda: socket.socket(family, kind))
+    opened = socket.socket(family, kind) if pid is None else run_in_netns_of(pid, lambda: socket.socket(family, kind))
     opened.settimeout(timeout_s)
     return opened
 

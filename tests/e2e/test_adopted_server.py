@@ -11,7 +11,7 @@ from contextlib import closing
 
 import pytest
 
-from api.stacks.adoption.container_comparison import FIELDS, list_fields
+from api.stacks.adoption.container_comparison import FIELDS, flatten_inspect_fields
 from tests.e2e.compose_server import PROXY, STORE, ComposeServer, forward_to, make_service
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.lab import Lab
@@ -149,7 +149,7 @@ def test_what_runs_is_kept_although_the_files_and_the_tags_have_changed(server):
     server.compose("drift", "-f", str(folder / "compose.yaml"), "-f", str(folder / "prod.yaml"), "up", "-d")
     server.compose("drift", "stop", "idle")
     old = {name: server.cluster.node(1).inspect(f"drift-{name}-1") for name in ("api", "built")}
-    assert not {path for path, _ in list_fields(old["built"])} - FIELDS.keys()
+    assert not {path for path, _ in flatten_inspect_fields(old["built"])} - FIELDS.keys()
     server.host.docker("tag", "drift-built", "moving:1")
     (folder / "Dockerfile").write_text("FROM busybox:local\nRUN unfinished\n")
     services["web"] = services.pop("app")

@@ -36,7 +36,7 @@ from consensus.replica.proposer import ClusterProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.cluster.forwarding import BATCH_SERVICE, SERVICE, ProposalForwarder
 from hivemind.node import heap
-from hivemind.observability.loop_lag import LoopLag
+from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import PeerError
@@ -76,7 +76,7 @@ class LogNode:
         self.peers = {name: tuple(address) for name, address in config["peers"].items()}
         data_dir = Path(config["data_dir"])
         identity = Identity.load(data_dir)
-        self.lag = LoopLag()
+        self.lag = LoopLagMonitor()
         rng = random.SystemRandom()
         self.channel = PeerChannel(identity, bind=self.peers[identity.node_id], resolve=self.peers.get, rng=rng)
         self.fsm = StateMachine()
@@ -120,7 +120,7 @@ class LogNode:
         seen = self.raft.leadership
         while True:
             print(f"LEADERSHIP term={seen.term} leads={int(seen.is_leader)}", file=sys.stderr, flush=True)
-            seen = await self.raft.wait_leadership(seen)
+            seen = await self.raft.wait_leadership_change(seen)
 
     async def _watch_fault(self) -> None:
         while self.fsm.fault is None:

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from consensus.model.network import Encryption, OverlayMode
-from hivemind.config import SECRETS, ConfigError, DaemonConfig, load, unknown_variables
+from hivemind.config import SECRETS, ConfigError, DaemonConfig, list_unknown_env_variables, load
 from hivemind.settings import SETTINGS, RateLimits, Setting
 
 
@@ -101,7 +101,7 @@ def test_a_misspelt_variable_is_reported() -> None:
         "HIVEMIND_PORT_80": "5",
         "HOME": "/",
     }
-    assert unknown_variables(env) == ["HIVEMIND_API_PROT"]
+    assert list_unknown_env_variables(env) == ["HIVEMIND_API_PROT"]
 
 
 _VALUES: dict[str, tuple[str, object]] = {

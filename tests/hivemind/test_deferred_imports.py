@@ -11,7 +11,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hivemind.deferred_imports import LazyModule, LazyPackage, clean_docstring, defer_calls, replace_modules
+from hivemind.deferred_imports import (
+    LazyModule,
+    LazyPackage,
+    clean_docstring,
+    make_lazy_function_module,
+    replace_modules,
+)
 
 LIBRARY = """
 import slow_module
@@ -36,7 +42,9 @@ def modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 
 
 def test_modules_are_imported_at_their_first_use(modules) -> None:
-    with replace_modules(LazyModule("slow_module"), defer_calls("slow_function", "double"), hidden=("slow_option",)):
+    with replace_modules(
+        LazyModule("slow_module"), make_lazy_function_module("slow_function", "double"), hidden=("slow_option",)
+    ):
         import some_library
     assert not SLOW & sys.modules.keys()
     assert (some_library.slow_module.VALUE, some_library.double(4), some_library.slow_option) == (7, 8, None)

@@ -35,12 +35,12 @@ from consensus.model.path_patterns import PathPatterns
 from hivemind.cli.inputs import spec_file
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
-from hivemind.deploying.manifests import limit_files, read_documents
+from hivemind.deploying.manifests import limit_total_document_size, read_documents
 from hivemind.git_deploy_worker.formats import substitute_variables
 from runtime.engine.base import ContainerSpec
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import InvalidSpec
-from runtime.tar_headers import BoundedMember
+from runtime.tar_headers import SizeLimitedTarInfo
 
 ROOT = Path(__file__).parents[2]
 LONG = "x" * 20_000
@@ -275,8 +275,8 @@ def test_a_stored_record_that_unpacks_to_too_much_is_refused() -> None:
 def test_the_manifests_of_a_folder_and_their_variables_share_the_limit(tmp_path: Path) -> None:
     for name in "ab":
         (tmp_path / f"{name}.yaml").write_text(f"kind: K\na: &a {LONG}\nb: [{'*a,' * 500}]")
-    assert_refused(limit_files()(lambda: list(read_documents(str(tmp_path)))))
-    assert_refused(limit_files()(lambda: substitute_variables(["x${A}"] * 1000, {"A": LONG})))
+    assert_refused(limit_total_document_size()(lambda: list(read_documents(str(tmp_path)))))
+    assert_refused(limit_total_document_size()(lambda: substitute_variables(["x${A}"] * 1000, {"A": LONG})))
 
 
 def test_the_templates_of_a_source_share_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -299,7 +299,7 @@ def test_a_node_refuses_a_container_whose_secret_references_grow(tmp_path: Path)
 def test_a_long_header_is_refused_before_it_is_read() -> None:
     stream = io.BytesIO(long_header(2 << 20))
     with pytest.raises(tarfile.ReadError, match="limit of 1 MiB"):
-        tarfile.open(fileobj=stream, mode="r|", tarinfo=BoundedMember)  # noqa: SIM115
+        tarfile.open(fileobj=stream, mode="r|", tarinfo=SizeLimitedTarInfo)  # noqa: SIM115
     assert stream.tell() < 1 << 20
 
 

@@ -16,9 +16,9 @@ from consensus.model import container_values
 from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget
 from hivemind.alerting import messages
-from hivemind.alerting.notice import Notice
+from hivemind.alerting.notice import AlertNotification
 from hivemind.exports import log_formats
-from hivemind.exports.log_lines import LogChunk, LogOrigin, Position
+from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
 from hivemind.terminal.printing import format_yaml
 from runtime.container_access import LogLine
 
@@ -36,7 +36,7 @@ TEXT = st.lists(st.sampled_from(PIECES), max_size=8).map("".join)
 def test_an_alert_adds_no_header_to_its_mail(text):
     alert = Alert(id="a", severity=Severity.WARNING, resource="app/web", message=text, created_at_s=1.0)
     target = EmailTarget(server="mail.test", to=["ops@own.test"], sender="hivemind@own.test")
-    message = messages.format_email(Notice([alert], [], []), target, 1.0)
+    message = messages.format_email(AlertNotification([alert], [], []), target, 1.0)
     received = email.message_from_bytes(message.as_bytes(), policy=email.policy.default)
     assert received.keys() == message.keys()
     assert str(received["Subject"]).isprintable()
@@ -52,8 +52,8 @@ SYSLOG = re.compile(
 @given(TEXT, TEXT)
 def test_a_line_is_one_syslog_message(name, text):
     origin = LogOrigin(node=name, container=name, id=name, namespace=name, app=name)
-    part = LogChunk(origin, Position(0.0, 0), [LogLine("stdout", 1.0, text.encode())])
-    length, _, message = log_formats.frame_messages(log_formats.encode_syslog([part], name)).partition(b" ")
+    part = LogChunk(origin, LogPosition(0.0, 0), [LogLine("stdout", 1.0, text.encode())])
+    length, _, message = log_formats.frame_syslog_messages(log_formats.encode_syslog([part], name)).partition(b" ")
     found = SYSLOG.fullmatch(message.decode())
     assert (int(length), found["text"]) == (len(message), text)
     assert re.sub(r"\\(.)", r"\1", found["namespace"]) == name

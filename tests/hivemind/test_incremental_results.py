@@ -25,14 +25,14 @@ from consensus.model.node import NodeStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import Strategy
 from consensus.queries.apps.image_updates import list_due_images
-from consensus.queries.volumes.volume_groups import list_mounted, map_companions
+from consensus.queries.volumes.volume_groups import list_mounted_volume_sets, map_comounted_volumes
 from hivemind.certificates import renewal_schedule as certificates
 from hivemind.orchestrator.apps import image_updates
 from hivemind.orchestrator.apps.new_versions import NewVersionWatch
 from hivemind.orchestrator.scheduler import preempt, snapshot
-from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Reserved, ReservedCache, millis
+from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, ReservedCache, ReservedResources, to_millicores
 from hivemind.orchestrator.volumes.groups import MountLayout
-from runtime.network.dns.clients import Clients
+from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.route_table import RouteTable
 from runtime.proxy.route_targets import TargetTable
 from runtime.volumes.mounting import host_paths
@@ -92,7 +92,7 @@ def make_command(rng, state):
 def make_history(seed):
     """Return states, each with the apps that were written since the previous one, and the Unix time."""
     rng, feed, touched, history = random.Random(seed), Feed(), set(), []
-    feed.fsm.on_touch(touched.update)
+    feed.fsm.add_app_change_listener(touched.update)
     feed.add_nodes(2, engine="docker")
     own = {"created_by": "u1", "updated_by": "u1", "created_at_s": 1.0, "updated_at_s": 1.0}
     feed.accepted(c.CreateSecret(Secret(name="password", **own), SEALED))
@@ -114,9 +114,9 @@ def follow_reservations(history):
         for node_id in state.nodes:
             tasks = map(state.tasks.get, state.task_ids_by_node.get(node_id, ()))
             requests = [state.resolve_spec(task).all_resources for task in tasks]
-            cpu, memory = [millis(each.cpu) for each in requests], sum(each.memory_bytes for each in requests)
+            cpu, memory = [to_millicores(each.cpu) for each in requests], sum(each.memory_bytes for each in requests)
             nominal = sum(each or NOMINAL_MILLIS for each in cpu)
-            yield kept.of(state, node_id), Reserved(sum(cpu), memory, len(cpu), nominal)
+            yield kept.of(state, node_id), ReservedResources(sum(cpu), memory, len(cpu), nominal)
 
 
 def follow_routes(history):
@@ -132,7 +132,7 @@ def follow_proxy_targets(history):
     kept = TargetTable()
     for state, touched, _ in history:
         fresh = TargetTable()
-        kept.update(state, kept.affected(state, touched))
+        kept.update(state, kept.find_affected_apps(state, touched))
         fresh.update(state, state.apps)
         yield kept.targets, fresh.targets
 
@@ -165,7 +165,7 @@ def follow_image_updates(history):
 def follow_certificates(history):
     seen = planned = None
     for state, _, _ in history:
-        inputs, fresh = certificates.list_inputs(state), certificates.plan_certificates(state, 1000.0)
+        inputs, fresh = certificates.list_plan_inputs(state), certificates.plan_certificates(state, 1000.0)
         if seen is None or any(new is not old for new, old in zip(inputs, seen, strict=True)):
             seen, planned = inputs, fresh
         yield planned, fresh
@@ -185,11 +185,11 @@ def follow_companions(history):
 
 def follow_layout(history):
     for state, _, _ in history:
-        layout, mounted = MountLayout(state), list(list_mounted(state))
+        layout, mounted = MountLayout(state), list(list_mounted_volume_sets(state))
         for name in sorted(state.volumes):
             specs = [each for each, names in mounted if name in names]
             yield sorted(each.name for each in layout.list_specs([name])), sorted(each.name for each in specs)
-            yield layout._companions.get(name), map_companions(mounted).get(name)
+            yield layout._companions.get(name), map_comounted_volumes(mounted).get(name)
 
 
 def follow_volume_users(history):
@@ -205,7 +205,9 @@ def follow_volume_users(history):
 def follow_bound_ports(history):
     for state, _, _ in history:
         placed = [task for task in state.tasks.values() if task.node_id is not None]
-        found = {(node_id, port) for node_id, ports in snapshot._bound_ports(state).items() for port in ports}
+        found = {
+            (node_id, port) for node_id, ports in snapshot._map_host_network_ports(state).items() for port in ports
+        }
         yield found, {(task.node_id, port) for task in placed for port in state.resolve_spec(task).bound_ports}
 
 
@@ -219,21 +221,24 @@ def follow_host_paths(history):
     for state, _, _ in history:
         paths = {path for each in state.specs.values() for path in each.host_paths}
         paths.update(volume.path for volume in state.volumes.values() if volume.is_per_node and volume.path)
-        yield set().union(*host_paths._list_sources(state)), paths
+        yield set().union(*host_paths._list_mounted_host_paths(state)), paths
 
 
 def follow_dns_clients(history):
     for state, _, _ in history:
         specs = [app.spec for app in state.apps.values()]
         differ = any(
-            each.networks or each.internal or each.own_endpoint_mode or each.virtual_services for each in specs
+            each.networks or each.internal or each.effective_endpoint_mode or each.virtual_services for each in specs
         )
         differ |= any("/" in key for key in (*state.apps, *state.services))
-        yield Clients(state).alike, not (differ or any(tenant.isolates for tenant in state.tenants.values()))
+        yield (
+            ClientIdentifier(state).alike,
+            not (differ or any(tenant.is_network_isolated for tenant in state.tenants.values())),
+        )
         for task in state.tasks.values():
             own = state.resolve_spec(task)
             near = {each.namespace for each in specs if set(each.networks) & set(own.networks)} - {own.namespace}
-            yield Clients(state).describe(state, task).neighbours, tuple(sorted(near))
+            yield ClientIdentifier(state).describe(state, task).neighbours, tuple(sorted(near))
 
 
 FOLLOWERS = [follower for name, follower in list(globals().items()) if name.startswith("follow_")]

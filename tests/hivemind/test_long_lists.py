@@ -21,8 +21,8 @@ from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.terminal.readable import format_ports
 from runtime.network.dns import names
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.proxy.route_targets import app_targets
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.proxy.route_targets import build_app_targets
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 from tests.api.conftest import Client, World
 from tests.support.long_lists import FIELDS, NEVER_LONG, make_body
 
@@ -38,8 +38,10 @@ def work_on_a_node(state: State) -> None:
     names.targets(state, frozenset(), "web")
     for task in state.tasks.values():
         app, spec = state.apps[task.app], state.resolve_spec(task)
-        app_targets(state, app)
-        container_spec(Replica(task=task, spec=spec, cluster_id="c", node_id=node.id, address="10.244.1.2"), spec)
+        build_app_targets(state, app)
+        container_spec(
+            ReplicaSettings(task=task, spec=spec, cluster_id="c", node_id=node.id, address="10.244.1.2"), spec
+        )
 
 
 @contextmanager

@@ -18,8 +18,8 @@ from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.volume import Volume
 from hivemind.certificates.renewal_schedule import plan_certificates
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import Observer
-from hivemind.orchestrator.plans import Plans
+from hivemind.orchestrator.nodes.observer import NodeObserver
+from hivemind.orchestrator.plans import ReconcilerStages
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.isolation import IsolationMembers, Network
@@ -73,7 +73,7 @@ def list_bad_specs(state, kind):
 
 def serve_good(state):
     """Return what the leader and the nodes do for the good objects."""
-    plans = Plans(Observer("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
+    plans = ReconcilerStages(NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
     jobs = [job for stage in plans.stages() if (job := stage(state, 0.0, WALL_S)) is not None]
     done = set()
     for command in [*(command for job in jobs for command in job.make()), *plan_certificates(state, WALL_S).commands]:
@@ -85,7 +85,7 @@ def serve_good(state):
     routes, targets = RouteTable("n1"), TargetTable()
     routes.update(state, state.apps)
     done |= {f"{frontend} leads to {route}" for frontend, route in routes.routes.items()}
-    targets.update(state, targets.affected(state, state.apps))
+    targets.update(state, targets.find_affected_apps(state, state.apps))
     done |= set(map(repr, targets.targets))
     rules = RulesetCompiler("n1").update(state, state.apps, {})
     done |= {f"good rule {chain}" for chain in rules.chains.values() if "10.244.0.3" in repr(chain)}

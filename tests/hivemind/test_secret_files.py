@@ -9,10 +9,10 @@ from click.testing import CliRunner
 
 from api.auth.passwords import hash_password, verify_password
 from hivemind import config
-from hivemind.cli.commands.volumes.files import _decrypt, _find_passphrase
-from hivemind.cli.inputs.password_input import read_password
+from hivemind.cli.commands.volumes.files import _decrypt_backup, _find_passphrase
+from hivemind.cli.inputs.password_input import read_password_from_stdin
 from hivemind.cli.main import cli
-from hivemind.secret_files import BadSecretFile, list_passphrases, read_passphrase
+from hivemind.secret_files import BadSecretFile, list_passphrase_candidates, read_passphrase
 from runtime.volumes.archives import sealing
 
 SECRET = "correct horse battery staple, grün und lang"
@@ -41,7 +41,7 @@ def test_every_flag_and_setting_reads_the_same_text(tmp_path):
             given = {f"{name}_file": str(file), "data_dir": str(tmp_path), "advertise": "127.0.0.1"}
             assert getattr(config.load(given, {}), name) == SECRET
         with CliRunner().isolation(input=data):
-            assert read_password() == SECRET
+            assert read_password_from_stdin() == SECRET
 
 
 @pytest.mark.parametrize("data", [b"", b"\n", codecs.BOM_UTF8 + b"\r\n", " ".encode("utf-16")])
@@ -56,12 +56,14 @@ def test_archives_of_earlier_releases_open(tmp_path, monkeypatch):
     file = tmp_path / "secret"
     same = [(data, data) for data in (*SAVED, b"", b"\n", b"\xff\x00random\x80")]
     for then, now in (*same, (SECRET.encode("utf-8-sig"), SECRET.encode())):
-        sealer = sealing.Sealer(then.strip())
+        sealer = sealing.StreamEncryptor(then.strip())
         archive = io.BytesIO(sealer.seal(b"rows") + sealer.finish())
         file.write_bytes(now)
-        assert list(_decrypt(archive, _find_passphrase(archive, list_passphrases(file), file), file)) == [b"rows"]
+        assert list(
+            _decrypt_backup(archive, _find_passphrase(archive, list_passphrase_candidates(file), file), file)
+        ) == [b"rows"]
     with pytest.raises(click.ClickException, match="the passphrase is wrong"):
-        list(_decrypt(archive, _find_passphrase(archive, [b"other", b""], file), file))
+        list(_decrypt_backup(archive, _find_passphrase(archive, [b"other", b""], file), file))
 
 
 def test_a_password_that_was_stored_with_a_byte_order_mark_works_with_and_without_it():

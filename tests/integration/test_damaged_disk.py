@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.raft.segment import segment_numbers
+from consensus.raft.segment import list_segment_numbers
 from consensus.raft.votes import load_votes
 from tests.support.cluster import Cluster, Node
 from tests.support.damages import DAMAGES, REPAIRABLE
@@ -54,7 +54,7 @@ def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         for node in cluster.nodes:
             raft = node.data_dir / "raft"
             wait_until(lambda raft=raft: (raft / "snapshot").exists(), 30, "a snapshot")  # type: ignore[misc]
-            assert len(segment_numbers(raft / "log")) > 5
+            assert len(list_segment_numbers(raft / "log")) > 5
         yield cluster
 
 

@@ -44,7 +44,7 @@ def founder(tmp_path: Path) -> Iterator[Node]:
 def make(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:
     files = CertificateFiles(folder / "api.pem", folder / "api-key.pem")
     names = certificate.list_certificate_names("node-1", [address])
-    certificate.write(files, ca, names, now=certificate.utc_now())
+    certificate.write(files, ca, names, now=certificate.get_certificate_time())
     return files
 
 

@@ -14,7 +14,6 @@ from consensus.model.image import ImageFound
 from runtime.container_access import ContainerStats, ExecStream, LogLine, LogLines, LogStreamName
 from runtime.engine.access import Access
 from runtime.engine.base import (
-    ContainerSetup,
     ContainerSpec,
     ContainerState,
     ContainerUsage,
@@ -22,6 +21,7 @@ from runtime.engine.base import (
     EngineEvent,
     EngineInfo,
     ExecResult,
+    ForeignContainerDetails,
     ImageLayer,
     ImageRef,
     LogFiles,
@@ -31,7 +31,7 @@ from runtime.engine.base import (
     VolumeState,
 )
 from runtime.engine.docker.setups import make_policy_update
-from runtime.engine.docker.values import container_config
+from runtime.engine.docker.values import build_container_config
 from runtime.engine.errors import (
     ContainerNotFound,
     ContainerNotRunning,
@@ -281,11 +281,11 @@ class FakeEngine:
         await self._call("inspect", engine_id)
         return self._get(engine_id)
 
-    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+    async def inspect_setup(self, engine_id: str) -> ForeignContainerDetails:
         await self._call("inspect_setup", engine_id)
         is_running, spec = self._get(engine_id).status == "running", self.specs[engine_id]
         ports = ((port.host_port, port.protocol) for port in spec.ports if is_running and port.host_port)
-        policy, document = self.restart_policies.get(engine_id, "no"), container_config(spec)
+        policy, document = self.restart_policies.get(engine_id, "no"), build_container_config(spec)
         host, networks = document.pop("HostConfig"), {spec.network: {}} if spec.network else {}
         host |= make_policy_update(policy)
         host["PortBindings"] = {
@@ -295,7 +295,9 @@ class FakeEngine:
         }
         document = {"Id": engine_id, "Name": f"/{spec.name}", "Image": spec.image, "Config": document}
         document |= {"HostConfig": host, "NetworkSettings": {"Networks": networks}}
-        return ContainerSetup(restart_policy=policy, mounts=spec.mounts, host_ports=frozenset(ports), document=document)
+        return ForeignContainerDetails(
+            restart_policy=policy, mounts=spec.mounts, host_ports=frozenset(ports), document=document
+        )
 
     async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
         await self._call("inspect_image", image_id)

@@ -20,7 +20,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeFacts
 from consensus.model.task import Task, TaskState
 from consensus.outcomes import Deployed, Refusal
-from consensus.replica.proposer import Committed, LocalProposer
+from consensus.replica.proposer import CommittedCommand, LocalProposer
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from tests.consensus.making import founded_machine
@@ -42,7 +42,7 @@ class LocalCluster:
         self.caught_up_now = trio.Event()
         self.caught_up_now.set()
 
-    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         """Implements `Proposer` for the agent."""
         if self.unavailable:
             await trio.sleep(1.0)

@@ -21,7 +21,7 @@ from consensus.commands import (
 )
 from consensus.log.features import LEVEL, MEASURED_STATES, VOLUME_COPIES
 from consensus.model.app_spec import AppSpec
-from consensus.model.copy_record import legacy_name
+from consensus.model.copy_record import make_legacy_engine_name
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -399,7 +399,7 @@ async def test_volumes_are_made_on_first_use_and_removed_with_their_name(
         )
         await trio.sleep(1)
         (name,) = engine.volumes.keys() - {"of-somebody-else"}
-        assert (name == legacy_name(CLUSTER, NODE, "data")) == (level < VOLUME_COPIES)
+        assert (name == make_legacy_engine_name(CLUSTER, NODE, "data")) == (level < VOLUME_COPIES)
         assert engine.volumes[name].labels[labels.VOLUME] == "data"
         await cluster.do(DeleteVolume(name="data", force=True))
         await trio.sleep(1)

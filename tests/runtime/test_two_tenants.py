@@ -42,7 +42,7 @@ from runtime.engine.image_build import BuildOptions
 from runtime.engine.registry_login import RegistryLogin
 from runtime.images.cleaner import ImageCleaner
 from runtime.registry.paths import parse_repository_path
-from runtime.registry.source import ClusterSource
+from runtime.registry.source import ClusterImageSource
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
 from tests.api.conftest import Client, World
 from tests.runtime.builds.test_node import _LIMITS, _context
@@ -161,7 +161,7 @@ class Node:
             self.users[name] = Client(world, await world.login(name))
         node = {"node_id": "node-1", "caught_up": trio.lowlevel.checkpoint}
         self.keeper = ImageCleaner(engine, logins, fsm, folder=self.folder, local=False, now_s=world.clock, **node)
-        source = ClusterSource(
+        source = ClusterImageSource(
             lambda: self.state, SimpleNamespace(address=DOOR, problem="", login=DOOR_LOGIN), obstacle=""
         )
         self.pulls = ImagePulls(engine, logins, self.keeper, source, parallel_pulls=3)
@@ -239,7 +239,7 @@ class Node:
         for task in self.tasks(*OTHERS):
             assert task.status.state is TaskState.RUNNING, task.status
             for engine_id, container in self.engine.containers.items():
-                if labels.replica_of(container.labels[labels.TASK]) == task.id:
+                if labels.get_parent_task_id(container.labels[labels.TASK]) == task.id:
                     image, sources, roots = self.given(engine_id)
                     files = {str(path): path.read_text() for root in roots for path in files_in(root)}
                     text = json.dumps([image, sources, files], sort_keys=True).replace(task.id, "TASK")

@@ -87,7 +87,7 @@ class DataEngine(FakeEngine):
     def _add_row(self, container_id: str, file: Path) -> None:
         found, row = file.read_text().split() if file.exists() else [], f"row-{len(self._world.starts)}"
         file.write_text(" ".join((*found, row)))
-        task_id, name = labels.replica_of(container_id), labels.side_container_name(container_id)
+        task_id, name = labels.get_parent_task_id(container_id), labels.side_container_name(container_id)
         self._world.starts.append(Start(task_id, name, self._node_id, found, row))
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:

@@ -15,12 +15,12 @@ from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, Task
 from consensus.log.features import LEVEL
 from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
-from consensus.model.wait import AwaitsWriter, sentence
+from consensus.model.wait import AwaitsWriter, format_wait_reason
 from consensus.outcomes import AnyOutcome
 from consensus.queries.volumes.writers import find_contested_volume
 from consensus.replica.proposer import LocalProposer
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.deps import Deps
+from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -248,7 +248,7 @@ class Machinery:
 
     async def _report_awaited(self, task_id: str, other_id: str) -> None:
         wait = AwaitsWriter(other_id)
-        status = TaskStatus(state=TaskState.STARTING, message=sentence(wait))
+        status = TaskStatus(state=TaskState.STARTING, message=format_wait_reason(wait))
         if self.world.fsm.state.tasks[task_id].status != status:
             await self.world.propose(ReportTasks(self.id, [TaskReport(task_id, status)]))
 
@@ -310,7 +310,7 @@ class World:
         self._changed = trio.Event()
         self._proposer = LocalProposer(self.fsm, now_s=self.wall_s)
         self.nodes = {f"n{i}": Machinery(self, i) for i in range(nodes)}
-        self.fsm.on_outcome(lambda *_: self._answered())
+        self.fsm.add_outcome_listener(lambda *_: self._answered())
 
     def begun(self, task: Task) -> None:
         """Record the start of an attempt, and whether another attempt of the same slot of its run is still running."""
@@ -365,7 +365,7 @@ class World:
         for node in self.nodes.values():
             await self.propose(AddNode(node.id, node.facts))
             await node.start()
-        deps = Deps(
+        deps = OrchestratorDeps(
             self_id="n0",
             fsm=self.fsm,
             proposer=self._proposer,

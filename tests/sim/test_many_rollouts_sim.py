@@ -119,7 +119,7 @@ class Watch:
         self.wrong: list[str] = []
         self.event_counts: Counter[tuple[str, str]] = Counter()
         self._position = world.fsm.events.before_oldest
-        world.fsm.on_outcome(lambda *_: self.check())
+        world.fsm.add_outcome_listener(lambda *_: self.check())
 
     def check(self) -> None:
         self.wrong += self.world.overfull()

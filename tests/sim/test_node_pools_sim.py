@@ -20,7 +20,7 @@ from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node_pool import NodePool
 from consensus.outcomes import Refusal
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.cloud.driver import InstanceRequest
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.controller import NodePoolController
@@ -131,8 +131,8 @@ async def begin(world: World, pool: NodePool) -> Cloud:
     await world.propose(c.CreateNodePool(pool))
 
     class Proposer:
-        async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
-            return Committed(world.fsm.index, await world.propose(command))
+        async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
+            return CommittedCommand(world.fsm.index, await world.propose(command))
 
     async def token(operation: str) -> str:
         return f"hm1.ca.{operation}"

@@ -116,7 +116,7 @@ async def _converge_after_faults(seed: int, level: int) -> None:
     async with trio.open_nursery() as nursery:
         world = World(rng, nursery, nodes=NODES, level=level)
         overfull: list[str] = []
-        world.fsm.on_outcome(lambda *_: overfull.extend(world.overfull()))
+        world.fsm.add_outcome_listener(lambda *_: overfull.extend(world.overfull()))
         await world.open()
         trouble = Trouble(times=60, per_s=0.3, changes=0.6, at_once=4, longest_s=40, longest_restart_s=80)
         await trouble.run(world, lambda number: _change(world, number))
@@ -138,7 +138,7 @@ async def test_a_deploy_is_placed_by_one_command_and_spread_evenly(autojump_cloc
         world = World(random.Random(1), nursery, nodes=3)
         await world.open()
         placements: list[int] = []
-        world.fsm.on_touch(lambda _: placements.append(len(world.fsm.state.unplaced_task_ids)))
+        world.fsm.add_app_change_listener(lambda _: placements.append(len(world.fsm.state.unplaced_task_ids)))
         await world.propose(DeployApp(spec("web", 30)))
         await world.settle()
         assert placements[:2] == [30, 0]
@@ -150,7 +150,9 @@ async def test_a_deploy_is_placed_by_one_command_and_spread_evenly(autojump_cloc
 def _watch_moves(world: World) -> list[int]:
     """Records after each entry how many replicas are being moved at the same time."""
     counts: list[int] = []
-    world.fsm.on_outcome(lambda *_: counts.append(sum(move.under_way for move in world.fsm.state.moves.values())))
+    world.fsm.add_outcome_listener(
+        lambda *_: counts.append(sum(move.under_way for move in world.fsm.state.moves.values()))
+    )
     return counts
 
 
@@ -161,7 +163,7 @@ def _watch_serving(world: World, app: str) -> list[int]:
         if app in apps:
             counts.append(sum(task.serving for task in world.fsm.state.list_app_tasks(app)))
 
-    world.fsm.on_touch(note)
+    world.fsm.add_app_change_listener(note)
     return counts
 
 

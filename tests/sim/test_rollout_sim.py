@@ -152,7 +152,7 @@ def _watch(world: World) -> list[tuple[int, frozenset[str]]]:
             taking = [task for task in state.list_app_tasks("web") if state.takes_traffic(task)]
             seen.append((len(taking), frozenset(state.resolve_spec(task).image for task in taking)))
 
-    world.fsm.on_touch(note)
+    world.fsm.add_app_change_listener(note)
     return seen
 
 
@@ -228,7 +228,7 @@ async def test_simple_never_runs_old_and_new_replicas_together(autojump_clock: t
     async with trio.open_nursery() as nursery:
         world = await _world(nursery)
         both: list[set[str]] = []
-        world.fsm.on_touch(lambda _: both.append(_images(world)))
+        world.fsm.add_app_change_listener(lambda _: both.append(_images(world)))
         await _ended(world, await _deploy(world, Simple()))
         await world.settle()
         assert max(map(len, both)) == 1

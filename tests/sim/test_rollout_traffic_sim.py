@@ -14,7 +14,7 @@ from consensus.commands import CreateDeployment, DeployApp, PromoteDeployment, R
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
-from runtime.network.weights import weights_of
+from runtime.network.weights import compute_weights
 from tests.sim.orchestrator_world import World
 
 pytestmark = pytest.mark.slow
@@ -41,7 +41,7 @@ STRATEGIES = {
 def measure_shares(state):
     """Return the share of requests by image, for the images that serve."""
     tasks = [task for task in state.list_app_tasks("web") if state.takes_traffic(task)]
-    weights, shares = weights_of(state, state.services["web"], tasks, 0), Counter()
+    weights, shares = compute_weights(state, state.services["web"], tasks, 0), Counter()
     for task, weight in zip(tasks, weights, strict=True):
         shares[state.resolve_spec(task).image] += Fraction(weight, sum(weights))
     return shares
@@ -53,7 +53,7 @@ async def begin(nursery, strategy, replicas):
     await world.open()
     await world.propose(DeployApp(AppSpec(name="web", replicas=replicas, image="old", ports=[Port(80)])))
     await world.settle()
-    world.fsm.on_outcome(lambda *_: states.append(world.fsm.state))
+    world.fsm.add_outcome_listener(lambda *_: states.append(world.fsm.state))
     outcome = await world.propose(CreateDeployment("web", Change(image="new"), strategy, execute=True))
     return world, outcome.deployment_id, states
 

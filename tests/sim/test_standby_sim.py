@@ -83,7 +83,7 @@ async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
             if "web" in apps and not any(map(state.takes_traffic, state.list_app_tasks("web"))):
                 gaps.append(world.fsm.index)
 
-        world.fsm.on_touch(look)
+        world.fsm.add_app_change_listener(look)
         for _ in range(30):
             await trio.sleep(rng.expovariate(0.3))
             await world.propose(_command(world, rng))

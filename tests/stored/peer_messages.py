@@ -103,7 +103,7 @@ def _get_callee(node: ast.AST) -> str:
 
 
 def _describe_arguments(call: Any, names: dict[str, Any]) -> Iterator[tuple[str, str]]:
-    """Describe the arguments that are types, such as ``list[_Failure | None]``."""
+    """Describe the arguments that are types, such as ``list[_ProposalFailure | None]``."""
     for argument in (*call.args, *(keyword.value for keyword in call.keywords)):
         text = ast.unparse(argument)
         words = set(re.findall(r"\w+", text)) - {"list", "tuple", "dict", "str", "int", "bytes", "None"}

@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from consensus.raft.segment import HEADER_BYTES, segment_numbers, segment_path
+from consensus.raft.segment import HEADER_BYTES, list_segment_numbers, segment_path
 
 PAGE = 1024
 Damage = Callable[[Path], None]
@@ -19,7 +19,7 @@ Find = Callable[[Path], Path]
 
 
 def _segment(position: int) -> Find:
-    return lambda folder: segment_path(folder / "log", segment_numbers(folder / "log")[position])
+    return lambda folder: segment_path(folder / "log", list_segment_numbers(folder / "log")[position])
 
 
 FIRST, MIDDLE, LAST = _segment(0), _segment(2), _segment(-1)
@@ -95,7 +95,7 @@ def _torn_write(folder: Path) -> None:
 
 
 def _all_segments_missing(folder: Path) -> None:
-    for number in segment_numbers(folder / "log"):
+    for number in list_segment_numbers(folder / "log"):
         segment_path(folder / "log", number).unlink()
 
 

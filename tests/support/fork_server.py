@@ -137,12 +137,12 @@ _IMPORTED = (
 if __name__ == "__main__":
     for module in _IMPORTED:
         import_module(module)
-    from api.app import bind_paths
+    from api.app import build_url_matcher
     from api.catalog import get_route_table
-    from hivemind.dashboard import static_files
+    from hivemind.dashboard import load_static_files
 
-    bind_paths(get_route_table())
-    static_files()
+    build_url_matcher(get_route_table())
+    load_static_files()
     gc.collect()
     # The garbage collector of forked processes then ignores these objects, so their memory stays shared.
     gc.freeze()

@@ -18,7 +18,7 @@ import httpx2
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
-from hivemind.api_server.certificate import utc_now
+from hivemind.api_server.certificate import get_certificate_time
 from hivemind.certificates.cluster_signed import issue_server_certificate
 from hivemind.peer.ca import ClusterCA, dump_key
 from tests.support.addresses import free_addresses
@@ -224,7 +224,7 @@ def _write_keys(folder: Path, address: str) -> str:
     (folder / "ca.pem").write_text(ca.certificate_pem)
     (folder / "key.pem").write_text(dump_key(key))
     (folder / "certificate.pem").write_bytes(
-        issue_server_certificate(ca, key.public_key(), [address], utc_now()).public_bytes(Encoding.PEM)
+        issue_server_certificate(ca, key.public_key(), [address], get_certificate_time()).public_bytes(Encoding.PEM)
     )
     host = ed25519.Ed25519PrivateKey.generate()
     (folder / "host_key").write_bytes(host.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))

@@ -37,7 +37,7 @@ def _watched(self: Daemon, *arguments: Any, **options: Any) -> None:
         if len(state.tasks) >= wanted and not state.unplaced_task_ids and not path.exists():
             path.write_text(repr(time.time()))
 
-    fsm.on_touch(check)
+    fsm.add_app_change_listener(check)
 
 
 if __name__ == "__main__":

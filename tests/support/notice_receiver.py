@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
 from typing import Any, Self
 
-from consensus.encoding.signature import sign_hex
+from consensus.encoding.signature import sign_github_webhook
 
 COMMIT = "1" * 40
 REPOSITORY = "https://git.example.com/team/group/web.git"
@@ -66,7 +66,9 @@ class Receiver:
     def judge(request: BaseHTTPRequestHandler, data: bytes) -> int:
         kind = request.path.split("/")[1]
         if kind == "hook":
-            return 204 if request.headers["X-Hub-Signature-256"] == f"sha256={sign_hex('key', data)}" else 401
+            return (
+                204 if request.headers["X-Hub-Signature-256"] == f"sha256={sign_github_webhook('key', data)}" else 401
+            )
         body, login = json.loads(data), request.headers["Authorization"]
         expected = "token t0ken" if kind == "gitea" else "Bearer t0ken"
         if login != expected or not request.headers["User-Agent"]:

@@ -11,13 +11,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from runtime.volumes.pool import btrfs, image, loop
-from runtime.volumes.pool.growth import Growth
+from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.pool import StoragePool
 from tests.support.reaper import reap_after_exit
 from tests.support.waiting import wait_until
 
 MIB = 1 << 20
-SMALL = Growth(headroom_bytes=64 * MIB, reserve_bytes=64 * MIB, max_bytes=1024 * MIB)
+SMALL = GrowthPolicy(headroom_bytes=64 * MIB, reserve_bytes=64 * MIB, max_bytes=1024 * MIB)
 """A pool that starts with 256 MiB."""
 
 
@@ -34,7 +34,7 @@ def why_no_btrfs() -> str | None:
 
 
 @contextmanager
-def small_pool(directory: Path, growth: Growth = SMALL) -> Iterator[StoragePool]:
+def small_pool(directory: Path, growth: GrowthPolicy = SMALL) -> Iterator[StoragePool]:
     """Yield a pool that is not open yet. At the end, it is unmounted and its file is deleted."""
     pool = StoragePool(directory, growth=growth)
     release = reap_after_exit(["umount", "-l", str(pool.root)])
@@ -67,12 +67,12 @@ class PoolMaker:
         self._stack = stack
         self._count = 0
 
-    async def __call__(self, growth: Growth = SMALL) -> StoragePool:
+    async def __call__(self, growth: GrowthPolicy = SMALL) -> StoragePool:
         pool = self.closed(growth)
         await pool.open()
         return pool
 
-    def closed(self, growth: Growth = SMALL) -> StoragePool:
+    def closed(self, growth: GrowthPolicy = SMALL) -> StoragePool:
         self._count += 1
         return self._stack.enter_context(small_pool(self._folder / f"pool-{self._count}", growth))
 

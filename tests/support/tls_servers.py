@@ -34,7 +34,7 @@ def server_context(
     folder: Path, ca: ClusterCA, names: tuple[str, ...] = (API_NAME,), chain_pem: str = ""
 ) -> ssl.SSLContext:
     files = CertificateFiles(folder / "server.pem", folder / "server-key.pem")
-    certificate.write(files, ca, names, now=certificate.utc_now(), chain_pem=chain_pem)
+    certificate.write(files, ca, names, now=certificate.get_certificate_time(), chain_pem=chain_pem)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.certificate, files.key)
     return context

@@ -18,8 +18,8 @@ _SPECS = {
     "NetworkPolicy": kubernetes.PolicySettings,
     "PersistentVolumeClaim": kubernetes.ClaimSettings,
     "PersistentVolume": kubernetes.PersistentVolumeSettings,
-    "PodDisruptionBudget": kubernetes.Budget,
-    "HorizontalPodAutoscaler": kubernetes.Scaling,
+    "PodDisruptionBudget": kubernetes.DisruptionBudgetSpec,
+    "HorizontalPodAutoscaler": kubernetes.AutoscalerSpec,
 }
 
 

@@ -12,18 +12,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission.host_access import data
-from api.admission.host_access.delegates import authorise_guarded, authorise_image
+from api.admission.host_access.delegates import authorise_image_change, authorise_pipeline_input
 from api.admission.host_access.dumps import authorise_schedule
-from api.admission.host_access.fields import Finding, find_restricted
-from api.admission.host_access.indirect import authorise_indirect_change, refuse_inherited_commands
+from api.admission.host_access.fields import RestrictedValue, find_restricted_values
+from api.admission.host_access.indirect import authorise_indirect_change, reject_inherited_check_commands
 from api.admission.host_access.privileged_containers import (
-    Author,
-    authorise_control,
-    authorise_engine,
-    authorise_program,
+    RequestAuthor,
+    authorise_privileged_change,
+    authorise_process_engine_use,
+    authorise_workload_control,
     format_paths,
 )
-from api.admission.host_access.quota import refuse_replica_volumes
+from api.admission.host_access.quota import check_replica_volume_quota
 from api.admission.host_access.values import CheckContext
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from consensus import commands
@@ -41,15 +41,15 @@ from consensus.model.strategy import Strategy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal
-from consensus.queries.apps.dependencies import count_replicas_at_start, is_stopped
-from consensus.queries.namespaces import list_touched, map_namespaces
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped
+from consensus.queries.namespaces import list_touched, make_namespace_lookup
 from consensus.queries.network.domains import get_domain_ports, has_domains
 from consensus.queries.security.delegates import has_node_privileges
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
+def admit(state: State, author: RequestAuthor, command: commands.AnyCommand) -> None:
     """Check that the author may submit `command`, whose specs must already be valid.
 
     Raises:
@@ -66,7 +66,7 @@ def admit(state: State, author: Author, command: commands.AnyCommand) -> None:
         check(state, author, command)
 
 
-def _is_in_author_scope(state: State, author: Author, command: commands.AnyCommand) -> bool:
+def _is_in_author_scope(state: State, author: RequestAuthor, command: commands.AnyCommand) -> bool:
     if author.reach.everywhere or all(map(author.reach.holds, list_touched(state, command))):
         return True
     # An unqualified name is also the key of a row in `default`, so resolve the names first, as the cluster will.
@@ -78,8 +78,14 @@ def _is_in_author_scope(state: State, author: Author, command: commands.AnyComma
     return all(map(author.reach.holds, list_touched(state, named)))
 
 
-def authorise_values(
-    state: State, author: Author, namespace: str, value: Struct, before: Struct | None = None, *, prefix: str = ""
+def authorise_restricted_values(
+    state: State,
+    author: RequestAuthor,
+    namespace: str,
+    value: Struct,
+    before: Struct | None = None,
+    *,
+    prefix: str = "",
 ) -> None:
     """Authorize the restricted values that `value` adds to `before`. Raises PermissionDenied or Conflict."""
     tenant = state.find_tenant(namespace)
@@ -87,13 +93,15 @@ def authorise_values(
     if author.may_change_nodes and hard is None:
         return
     scene = CheckContext(state, namespace, author.reach)
-    added = list(find_restricted(value, scene, prefix))
+    added = list(find_restricted_values(value, scene, prefix))
     if added and before is not None:
-        present = {finding.key for finding in find_restricted(before, scene, prefix)}
+        present = {finding.key for finding in find_restricted_values(before, scene, prefix)}
         added = [finding for finding in added if finding.key not in present]
     if added and not author.may_change_nodes:
-        raise PermissionDenied(_explain(added, author.lacked_permission))
-    if hard is not None and (paths := {each.path for each in added if each.is_power} - _refused_by_cluster(value)):
+        raise PermissionDenied(_format_denial_message(added, author.missing_permission_text))
+    if hard is not None and (
+        paths := {each.path for each in added if each.is_power} - _list_cluster_checked_fields(value)
+    ):
         raise Conflict(
             f"{format_paths(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose"
             " isolation_level hard"
@@ -101,7 +109,7 @@ def authorise_values(
         )
 
 
-def _refused_by_cluster(value: Struct) -> set[str]:
+def _list_cluster_checked_fields(value: Struct) -> set[str]:
     """Return the fields that the cluster itself rejects in hard-isolated tenants when it applies the command.
 
     They are left to the cluster, so that the audit log records the rejection.
@@ -111,7 +119,7 @@ def _refused_by_cluster(value: Struct) -> set[str]:
     return {"type"} if isinstance(value, Volume) else set()
 
 
-def _explain(findings: Iterable[Finding], permission: str) -> str:
+def _format_denial_message(findings: Iterable[RestrictedValue], permission: str) -> str:
     by_reason: dict[str, list[str]] = {}
     for finding in findings:
         by_reason.setdefault(finding.reason, []).append(finding.path)
@@ -124,51 +132,59 @@ def _explain(findings: Iterable[Finding], permission: str) -> str:
 
 
 def authorise_spec(
-    state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None, strategy: Strategy | None = None
+    state: State,
+    author: RequestAuthor,
+    spec: WorkloadSpec,
+    before: WorkloadSpec | None,
+    strategy: Strategy | None = None,
 ) -> None:
     """Authorize a new app or job, or a change to the stored spec `before`. `strategy` is the deployment's update
     strategy.
     """
-    authorise_values(state, author, spec.namespace, spec, before)
+    authorise_restricted_values(state, author, spec.namespace, spec, before)
     if before is not None:
-        authorise_program(state, author, spec, before, strategy)
+        authorise_privileged_change(state, author, spec, before, strategy)
         spec = replace(spec, name=before.name)
     else:
         spec = replace(
-            spec, name=find_or_make_key(map_namespaces(state, "apps", "jobs"), spec.namespace, short(spec.name))
+            spec, name=find_or_make_key(make_namespace_lookup(state, "apps", "jobs"), spec.namespace, short(spec.name))
         )
     # The app's own hooks also run in automatic deployments, for example after a secret gets a new version.
     has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
-    authorise_engine(state, author, spec, "command", has_hooks=has_hooks)
-    refuse_inherited_commands(state, author, spec, before)
+    authorise_process_engine_use(state, author, spec, "command", has_hooks=has_hooks)
+    reject_inherited_check_commands(state, author, spec, before)
 
 
 # -- apps and jobs
 
 
-def _check_create(state: State, author: Author, command: commands.DeployApp | commands.CreateJob) -> None:
+def _check_workload_creation(
+    state: State, author: RequestAuthor, command: commands.DeployApp | commands.CreateJob
+) -> None:
     authorise_spec(state, author, command.spec, None)
     if isinstance(command, commands.DeployApp):
-        refuse_replica_volumes(state, command.spec)
+        check_replica_volume_quota(state, command.spec)
 
 
-def _check_scale(state: State, author: Author, command: commands.ScaleApp) -> None:
+def _check_scale(state: State, author: RequestAuthor, command: commands.ScaleApp) -> None:
     if (app := state.apps.get(command.name)) is not None:
-        refuse_replica_volumes(state, replace(app.spec, replicas=command.replicas))
+        check_replica_volume_quota(state, replace(app.spec, replicas=command.replicas))
 
 
-def _check_start(state: State, author: Author, command: commands.StartApp) -> None:
+def _check_start(state: State, author: RequestAuthor, command: commands.StartApp) -> None:
     if (app := state.apps.get(command.name)) is not None and is_stopped(state, app) and not app.spec.is_global:
-        replicas = count_replicas_at_start(state, app) or command.replicas
-        refuse_replica_volumes(state, replace(app.spec, replicas=replicas))
+        replicas = count_replicas_before_stop(state, app) or command.replicas
+        check_replica_volume_quota(state, replace(app.spec, replicas=replicas))
 
 
-def _check_job_update(state: State, author: Author, command: commands.UpdateJob) -> None:
+def _check_job_update(state: State, author: RequestAuthor, command: commands.UpdateJob) -> None:
     job = state.jobs.get(command.spec.name)
     authorise_spec(state, author, command.spec, None if job is None else job.spec)
 
 
-def _check_app_change(state: State, author: Author, name: str, change: Change, strategy: Strategy | None) -> None:
+def _check_app_change(
+    state: State, author: RequestAuthor, name: str, change: Change, strategy: Strategy | None
+) -> None:
     app = state.apps.get(name)
     if app is None:
         if change.spec is not None:
@@ -181,31 +197,33 @@ def _check_app_change(state: State, author: Author, name: str, change: Change, s
         labels={**app.spec.labels, **(change.labels or {})},
     )
     authorise_spec(state, author, spec, app.spec, strategy or spec.update_strategy)
-    refuse_replica_volumes(state, spec if change.replicas is None else replace(spec, replicas=change.replicas))
+    check_replica_volume_quota(state, spec if change.replicas is None else replace(spec, replicas=change.replicas))
     # A running deployment that gives the app node access may finish before this one is applied.
     running = state.find_deployment(app)
     for revision in running.new_revisions if running is not None and change.spec is None else ():
         coming = state.specs[name, revision]
-        authorise_program(state, author, replace(coming, **image_fields(spec), env=spec.env), coming, strategy)
+        authorise_privileged_change(
+            state, author, replace(coming, **image_fields(spec), env=spec.env), coming, strategy
+        )
 
 
-def _create_deployment(state: State, author: Author, command: commands.CreateDeployment) -> None:
+def _check_deployment_creation(state: State, author: RequestAuthor, command: commands.CreateDeployment) -> None:
     _check_app_change(state, author, command.app, command.change, command.strategy)
 
 
-def _upgrade_database(state: State, author: Author, command: commands.BeginMajorUpgrade) -> None:
+def _check_database_upgrade(state: State, author: RequestAuthor, command: commands.BeginMajorUpgrade) -> None:
     _check_app_change(state, author, command.app, Change(**image_fields(command.to)), None)
 
 
-def _check_deployment_start(state: State, author: Author, command: commands.ExecuteDeployment) -> None:
+def _check_deployment_start(state: State, author: RequestAuthor, command: commands.ExecuteDeployment) -> None:
     """Authorize the start of a deployment. The app may have gained node access since the deployment was created."""
     deployment = state.deployments.get(command.deployment_id)
     if deployment is not None and deployment.status is DeploymentStatus.PENDING:
         _check_app_change(state, author, deployment.app, deployment.change, deployment.strategy)
-        _refuse_gained_power(state, deployment)
+        _reject_if_access_gained(state, deployment)
 
 
-def _refuse_gained_power(state: State, deployment: Deployment) -> None:
+def _reject_if_access_gained(state: State, deployment: Deployment) -> None:
     """Raise Conflict if the app may have gained node access since the deployment was created.
 
     Deployments do not record their authors, so this also rejects deployments that an admin created.
@@ -222,33 +240,33 @@ def _refuse_gained_power(state: State, deployment: Deployment) -> None:
         )
 
 
-def _check_rollback(state: State, author: Author, command: commands.RollbackDeployment) -> None:
+def _check_rollback(state: State, author: RequestAuthor, command: commands.RollbackDeployment) -> None:
     deployment = state.deployments.get(command.deployment_id)
     if deployment is None or deployment.status is not DeploymentStatus.COMPLETED:
         return
     app, earlier = state.apps.get(deployment.app), state.specs.get((deployment.app, deployment.old_revision))
     if app is not None and earlier is not None:
-        authorise_values(state, author, earlier.namespace, earlier, app.spec)
-        authorise_program(state, author, earlier, app.spec)
-        refuse_inherited_commands(state, author, earlier, app.spec)
+        authorise_restricted_values(state, author, earlier.namespace, earlier, app.spec)
+        authorise_privileged_change(state, author, earlier, app.spec)
+        reject_inherited_check_commands(state, author, earlier, app.spec)
 
 
-def _remove_image(state: State, author: Author, command: commands.RemoveImageName) -> None:
+def _check_image_removal(state: State, author: RequestAuthor, command: commands.RemoveImageName) -> None:
     """Authorize removing a cluster image, after which its name refers to an image in a public registry."""
-    authorise_image(state, author, command.namespace, command.image)
+    authorise_image_change(state, author, command.namespace, command.image)
 
 
-def _create_pipeline(state: State, author: Author, command: commands.CreatePipeline) -> None:
+def _check_pipeline_creation(state: State, author: RequestAuthor, command: commands.CreatePipeline) -> None:
     _authorise_pipeline(state, author, command.row)
 
 
-def _update_pipeline(state: State, author: Author, command: commands.UpdatePipeline) -> None:
+def _check_pipeline_update(state: State, author: RequestAuthor, command: commands.UpdatePipeline) -> None:
     if (known := state.pipelines.get(command.name)) is not None:
         _authorise_pipeline(state, author, replace(known, spec=command.spec))
-        authorise_guarded(state, author, known, "settings")
+        authorise_pipeline_input(state, author, known, "settings")
 
 
-def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipelineHook) -> None:
+def _check_webhook_change(state: State, author: RequestAuthor, command: commands.SetPipelineHook) -> None:
     """Authorize a change to a pipeline's webhook.
 
     Anyone with the webhook's secret can start previews of any commit, and make an app's pipeline build that commit.
@@ -257,10 +275,10 @@ def _set_pipeline_hook(state: State, author: Author, command: commands.SetPipeli
     if known is not None and author.reach.holds(known.namespace):
         _authorise_previews(state, author, known)
         if known.spec.stack_config is None:
-            authorise_guarded(state, author, known, "webhook")
+            authorise_pipeline_input(state, author, known, "webhook")
 
 
-def _authorise_previews(state: State, author: Author, pipeline: Pipeline) -> None:
+def _authorise_previews(state: State, author: RequestAuthor, pipeline: Pipeline) -> None:
     """Require cluster-wide deploy permission for previews below feature level 5.
 
     From level 5 on, previews that a tenant member configures count toward the tenant's quotas.
@@ -274,41 +292,45 @@ def _authorise_previews(state: State, author: Author, pipeline: Pipeline) -> Non
         )
 
 
-def _authorise_pipeline(state: State, author: Author, pipeline: Pipeline) -> None:
-    authorise_values(state, author, pipeline.namespace, pipeline.spec)
+def _authorise_pipeline(state: State, author: RequestAuthor, pipeline: Pipeline) -> None:
+    authorise_restricted_values(state, author, pipeline.namespace, pipeline.spec)
     _authorise_previews(state, author, pipeline)
-    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
-        authorise_control(state, author, app.spec, "deployment_config")
+        authorise_workload_control(state, author, app.spec, "deployment_config")
 
 
 # -- volumes and services
 
 
-def _create_volume(state: State, author: Author, command: commands.CreateVolume) -> None:
-    authorise_values(state, author, command.volume.namespace, command.volume)
+def _check_volume_creation(state: State, author: RequestAuthor, command: commands.CreateVolume) -> None:
+    authorise_restricted_values(state, author, command.volume.namespace, command.volume)
 
 
-def _write_schedule(
-    state: State, author: Author, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
+def _check_schedule_write(
+    state: State, author: RequestAuthor, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
 ) -> None:
     """Authorize the creation or update of a backup schedule.
 
     An unchanged target is checked too, because other fields decide what is written to it and what is deleted.
     """
-    authorise_values(state, author, map_namespaces(state, "volumes")(command.spec.volume) or "", command.spec)
+    authorise_restricted_values(
+        state, author, make_namespace_lookup(state, "volumes")(command.spec.volume) or "", command.spec
+    )
     authorise_schedule(state, author.identity, command.spec)
     known = state.backup_schedules.get(command.spec.name)
     if known is not None and isinstance(command, commands.UpdateBackupSchedule):
         authorise_schedule(state, author.identity, known.spec)
 
 
-def _trigger_backup(state: State, author: Author, command: commands.TriggerBackup) -> None:
+def _check_backup_trigger(state: State, author: RequestAuthor, command: commands.TriggerBackup) -> None:
     if (schedule := state.backup_schedules.get(command.name)) is not None:
         authorise_schedule(state, author.identity, schedule.spec)
 
 
-def _write_service(state: State, author: Author, command: commands.CreateService | commands.UpdateService) -> None:
+def _check_service_write(
+    state: State, author: RequestAuthor, command: commands.CreateService | commands.UpdateService
+) -> None:
     known = state.services.get(command.name) if isinstance(command, commands.UpdateService) else None
     namespace = command.namespace if isinstance(command, commands.CreateService) else known.namespace if known else ""
     change, ports = ServiceChange(**command.given()), [] if known is None else known.ports
@@ -324,29 +346,29 @@ def _write_service(state: State, author: Author, command: commands.CreateService
                 f"ports[{i}].host_port: every node serves domains on port {port.host_port}; give an app a domain"
                 " instead, or the service another port"
             )
-    authorise_values(state, author, namespace, change, before)
+    authorise_restricted_values(state, author, namespace, change, before)
     if known is None:
         return
     # Health checks run commands in the apps' containers, and ports publish whatever listens in them.
     changed = [name for name in ("health_check", "ports") if getattr(change, name) not in (None, getattr(known, name))]
     for name in sorted(state.apps_by_service.get(known.name, ())) if changed else ():
-        authorise_control(state, author, state.apps[name].spec, format_paths(changed))
+        authorise_workload_control(state, author, state.apps[name].spec, format_paths(changed))
         if "health_check" in changed and change.health_check and change.health_check.command:
             authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
 
 
-def _allow_record(state: State, author: Author, command: commands.AnyCommand) -> None:
+def _allow_deploy_record(state: State, author: RequestAuthor, command: commands.AnyCommand) -> None:
     """Allow a command that only records a deploy. Its specs reach nodes through later commands, which are checked."""
 
 
-CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = {
-    commands.DeployApp: _check_create,
-    commands.CreateJob: _check_create,
+CHECKS: Mapping[type[commands.Command], Callable[[State, RequestAuthor, Any], None]] = {
+    commands.DeployApp: _check_workload_creation,
+    commands.CreateJob: _check_workload_creation,
     commands.UpdateJob: _check_job_update,
     commands.ScaleApp: _check_scale,
     commands.StartApp: _check_start,
-    commands.CreateDeployment: _create_deployment,
-    commands.BeginMajorUpgrade: _upgrade_database,
+    commands.CreateDeployment: _check_deployment_creation,
+    commands.BeginMajorUpgrade: _check_database_upgrade,
     commands.ExecuteDeployment: _check_deployment_start,
     commands.RollbackDeployment: _check_rollback,
     commands.CreateSecret: data.check_creation,
@@ -355,20 +377,20 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.CreateConfigFile: data.check_creation,
     commands.UpdateConfigFile: data.check_config_file_update,
     commands.DeleteConfigFile: data.check_deletion,
-    commands.RemoveImageName: _remove_image,
-    commands.CreatePipeline: _create_pipeline,
-    commands.UpdatePipeline: _update_pipeline,
-    commands.SetPipelineHook: _set_pipeline_hook,
-    commands.CreateVolume: _create_volume,
-    commands.CreateBackupSchedule: _write_schedule,
-    commands.UpdateBackupSchedule: _write_schedule,
-    commands.TriggerBackup: _trigger_backup,
-    commands.CreateService: _write_service,
-    commands.UpdateService: _write_service,
-    commands.SetStackCheckpoint: _allow_record,
-    commands.SetStackRendering: _allow_record,
-    commands.BeginRestore: _allow_record,
-    commands.FinishSwap: _allow_record,
-    commands.BeginStackDeploy: _allow_record,
+    commands.RemoveImageName: _check_image_removal,
+    commands.CreatePipeline: _check_pipeline_creation,
+    commands.UpdatePipeline: _check_pipeline_update,
+    commands.SetPipelineHook: _check_webhook_change,
+    commands.CreateVolume: _check_volume_creation,
+    commands.CreateBackupSchedule: _check_schedule_write,
+    commands.UpdateBackupSchedule: _check_schedule_write,
+    commands.TriggerBackup: _check_backup_trigger,
+    commands.CreateService: _check_service_write,
+    commands.UpdateService: _check_service_write,
+    commands.SetStackCheckpoint: _allow_deploy_record,
+    commands.SetStackRendering: _allow_deploy_record,
+    commands.BeginRestore: _allow_deploy_record,
+    commands.FinishSwap: _allow_deploy_record,
+    commands.BeginStackDeploy: _allow_deploy_record,
 }
 """The check for each command that delivers specs to nodes. A test fails if such a command is missing here."""

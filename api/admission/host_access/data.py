@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.admission.host_access.delegates import authorise_guarded
+from api.admission.host_access.delegates import authorise_pipeline_input
 from api.admission.host_access.indirect import authorise_indirect_change
-from api.admission.host_access.privileged_containers import PERMISSION, Author, authorise_control, authorise_power
+from api.admission.host_access.privileged_containers import (
+    PERMISSION,
+    RequestAuthor,
+    authorise_node_access,
+    authorise_workload_control,
+)
 from api.http.errors import PermissionDenied
 from consensus import commands
 from consensus.authorization.access import Access, RequiredPermission
@@ -19,10 +24,10 @@ from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.stacks.stack_deploys import find_open_deploy
-from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -31,66 +36,70 @@ STACK_RECORDS = (STACK_LABEL, TEMPLATE_SECRET, VARIABLES_SECRET, SETTINGS_SECRET
 """The secrets that store a stack's definition, from which it is redeployed."""
 
 
-def check_creation(state: State, author: Author, command: commands.CreateSecret | commands.CreateConfigFile) -> None:
+def check_creation(
+    state: State, author: RequestAuthor, command: commands.CreateSecret | commands.CreateConfigFile
+) -> None:
     """Authorize creating a secret or config file, which settings and earlier revisions may already refer to."""
-    _authorise_value(state, author, command.row, "name")
+    _authorise_value_change(state, author, command.row, "name")
 
 
-def check_secret_update(state: State, author: Author, command: commands.UpdateSecret) -> None:
+def check_secret_update(state: State, author: RequestAuthor, command: commands.UpdateSecret) -> None:
     _authorise_approval(author, command.approve)
     if (row := state.secrets.get(command.name)) is None:
         return
     if command.value is not None:
-        _authorise_value(state, author, row, "value")
+        _authorise_value_change(state, author, row, "value")
         return
     if command.labels not in (None, row.labels):
-        _authorise_record(state, author, row, "labels")
+        _authorise_deploy_record_write(state, author, row, "labels")
     if command.host not in (None, row.host):
         # The next pull would send the stored password to the new host, so this requires read access.
         author.identity.authorise_in(RequiredPermission(Access.VIEW, "secrets:read"), row.namespace)
 
 
-def check_config_file_update(state: State, author: Author, command: commands.UpdateConfigFile) -> None:
+def check_config_file_update(state: State, author: RequestAuthor, command: commands.UpdateConfigFile) -> None:
     _authorise_approval(author, command.approve)
     if command.content is not None and (row := state.config_files.get(command.name)) is not None:
-        _authorise_value(state, author, row, "content")
+        _authorise_value_change(state, author, row, "content")
 
 
-def check_deletion(state: State, author: Author, command: commands.DeleteSecret | commands.DeleteConfigFile) -> None:
+def check_deletion(
+    state: State, author: RequestAuthor, command: commands.DeleteSecret | commands.DeleteConfigFile
+) -> None:
     """Authorize deleting a secret or config file that cluster-wide settings or a stack's definition may still use."""
     row = (state.secrets if isinstance(command, commands.DeleteSecret) else state.config_files).get(command.name)
     if row is not None:
         _authorise_cluster_readers(state, author, row, "name")
-        _authorise_stack(state, author, row, "name")
+        _authorise_stack_secret_write(state, author, row, "name")
 
 
-def _authorise_approval(author: Author, version: int | None) -> None:
+def _authorise_approval(author: RequestAuthor, version: int | None) -> None:
     if version is not None and not author.may_change_nodes:
         raise PermissionDenied(f"approve: this needs permission {PERMISSION}")
 
 
-def _name_table(row: Versioned) -> str:
+def _get_table_name(row: Versioned) -> str:
     return "secrets" if isinstance(row, Secret) else "config_files"
 
 
-def _authorise_value(state: State, author: Author, row: Versioned, field: str) -> None:
+def _authorise_value_change(state: State, author: RequestAuthor, row: Versioned, field: str) -> None:
     if not (author.may_change_nodes and author.reach.everywhere):
-        _authorise_workloads(state, author, row, field)
+        _authorise_consuming_workloads(state, author, row, field)
     _authorise_cluster_readers(state, author, row, field)
     if isinstance(row, Secret):
-        _authorise_record(state, author, row, field)
+        _authorise_deploy_record_write(state, author, row, field)
         for name in state.find(lookups.PIPELINES_BY_SECRET, (row.namespace, short(row.name))):
-            authorise_guarded(state, author, state.pipelines[name], field)
+            authorise_pipeline_input(state, author, state.pipelines[name], field)
 
 
-def _authorise_workloads(state: State, author: Author, row: Versioned, field: str) -> None:
+def _authorise_consuming_workloads(state: State, author: RequestAuthor, row: Versioned, field: str) -> None:
     """Require permission to control each app and job that uses the secret or config file.
 
     Writing it amounts to controlling them: a mounted file or variable can be a script or name a library to load, and a
     route's password grants access.
     """
-    table, name = _name_table(row), short(row.name)
-    key = find_or_make_key(map_namespaces(state, table), row.namespace, name)
+    table, name = _get_table_name(row), short(row.name)
+    key = find_or_make_key(make_namespace_lookup(state, table), row.namespace, name)
 
     def is_mounted(spec: WorkloadSpec) -> bool:
         # A deleted and re-created secret or file can give a pinned version a different value.
@@ -99,11 +108,11 @@ def _authorise_workloads(state: State, author: Author, row: Versioned, field: st
 
     for user in data_uses.list_users(state, table, key):
         if (workload := state.apps.get(user) or state.jobs.get(user)) is not None and is_mounted(workload.spec):
-            authorise_control(state, author, workload.spec, field)
+            authorise_workload_control(state, author, workload.spec, field)
             authorise_indirect_change(state, author, workload.spec, field)
     for spec in _list_possible_specs(state, table, key, row.namespace):
-        if is_mounted(spec) or (table == "secrets" and name in map(short, data_uses.list_route_logins(spec))):
-            authorise_power(state, author, spec, field)
+        if is_mounted(spec) or (table == "secrets" and name in map(short, data_uses.list_basic_auth_secrets(spec))):
+            authorise_node_access(state, author, spec, field)
 
 
 def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> Iterator[WorkloadSpec]:
@@ -119,8 +128,10 @@ def _list_possible_specs(state: State, table: str, key: str, namespace: str) -> 
         yield from filter(None, objects.jobs.values())
 
 
-def _authorise_cluster_readers(state: State, author: Author, row: Versioned, field: str) -> None:
-    for reader, resource in data_uses.list_cluster_readers(state, _name_table(row), row.namespace, short(row.name)):
+def _authorise_cluster_readers(state: State, author: RequestAuthor, row: Versioned, field: str) -> None:
+    for reader, resource in data_uses.list_cluster_referrers(
+        state, _get_table_name(row), row.namespace, short(row.name)
+    ):
         need = RequiredPermission(Access.ADMIN, f"{resource}:update")
         if author.identity.reach(need).nowhere:
             raise PermissionDenied(
@@ -129,7 +140,7 @@ def _authorise_cluster_readers(state: State, author: Author, row: Versioned, fie
             )
 
 
-def _authorise_record(state: State, author: Author, row: Secret, field: str) -> None:
+def _authorise_deploy_record_write(state: State, author: RequestAuthor, row: Secret, field: str) -> None:
     """Restrict direct writes to the secrets in which deploys keep their records.
 
     A directly written record would bypass the checks of the deploy that it claims to come from.
@@ -141,11 +152,11 @@ def _authorise_record(state: State, author: Author, row: Secret, field: str) -> 
             f"{field}: deploys keep their records in secret {name!r}, so writing it directly needs permission"
             f" {PERMISSION}"
         )
-    _authorise_stack(state, author, row, field)
+    _authorise_stack_secret_write(state, author, row, field)
 
 
-def _authorise_stack(state: State, author: Author, row: Versioned, field: str) -> None:
+def _authorise_stack_secret_write(state: State, author: RequestAuthor, row: Versioned, field: str) -> None:
     if isinstance(row, Secret) and short(row.name) in STACK_RECORDS and not author.writes_record:
-        for _, spec in list_members(state, row.namespace):
+        for _, spec in list_stack_objects(state, row.namespace):
             if isinstance(spec, WorkloadSpec):
-                authorise_power(state, author, spec, field)
+                authorise_node_access(state, author, spec, field)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.privileged_containers import Author
+from api.admission.host_access.privileged_containers import RequestAuthor
 from api.http.errors import PermissionDenied
 from consensus.log.features import OWNERS
 from consensus.model.namespace import short
@@ -11,18 +11,18 @@ from consensus.queries.security import owners
 from consensus.store.state import State
 
 
-def authorise_guarded(state: State, author: Author, pipeline: Pipeline, what: str) -> None:
+def authorise_pipeline_input(state: State, author: RequestAuthor, pipeline: Pipeline, what: str) -> None:
     """Raise PermissionDenied if `pipeline` has node access and the user does not. `what` names the changed input."""
-    if state.feature_level >= OWNERS and not author.may_change_nodes and owners.is_guarded(state, pipeline):
+    if state.feature_level >= OWNERS and not author.may_change_nodes and owners.is_privileged_pipeline(state, pipeline):
         raise PermissionDenied(
             f"{what}: pipeline {short(pipeline.name)!r} has node access, so this needs permission"
-            f" {author.lacked_permission}"
+            f" {author.missing_permission_text}"
         )
 
 
-def authorise_image(state: State, author: Author, namespace: str, image: str) -> None:
+def authorise_image_change(state: State, author: RequestAuthor, namespace: str, image: str) -> None:
     """Raise PermissionDenied if a workload with node access would run the stored `image`, and the user lacks node
     access.
     """
-    if not author.may_change_nodes and (reason := owners.explain_guarded_image(state, namespace, image)):
-        raise PermissionDenied(f"{reason}, so this needs permission {author.lacked_permission}")
+    if not author.may_change_nodes and (reason := owners.explain_privileged_image(state, namespace, image)):
+        raise PermissionDenied(f"{reason}, so this needs permission {author.missing_permission_text}")

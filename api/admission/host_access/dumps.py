@@ -2,33 +2,39 @@
 
 from __future__ import annotations
 
-from api.admission.host_access.privileged_containers import Author, authorise_entry, authorise_power
+from api.admission.host_access.privileged_containers import (
+    RequestAuthor,
+    authorise_container_access,
+    authorise_node_access,
+)
 from api.auth.identity import Identity
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.backup import BackupSpec, DumpApproval
-from consensus.queries.backups.dumps import list_node_privileges, list_replicas, map_apps
+from consensus.queries.backups.dumps import list_node_privileges, list_replicas, map_apps_mounting_volume
 from consensus.store.state import State
 
 _EXEC = RequiredPermission(Access.OPERATE, "containers:exec")
 
 
-def authorise_commands(state: State, identity: Identity, volume: str, app: str | None) -> None:
+def authorise_dump_commands(state: State, identity: Identity, volume: str, app: str | None) -> None:
     """Raise PermissionDenied unless the user may run commands in the volume's app, named `app` without namespace."""
     identity.authorise_in(_EXEC, state.volumes[volume].namespace)
-    author = Author(identity, identity.reach(_EXEC))
-    if (row := map_apps(state, volume).get(app or "")) is not None:
-        authorise_power(state, author, row.spec, "dump")
+    author = RequestAuthor(identity, identity.reach(_EXEC))
+    if (row := map_apps_mounting_volume(state, volume).get(app or "")) is not None:
+        authorise_node_access(state, author, row.spec, "dump")
     for task in list_replicas(state, volume, app):
-        authorise_entry(state, author, task, "dump")
+        authorise_container_access(state, author, task, "dump")
 
 
 def authorise_schedule(state: State, identity: Identity, spec: BackupSpec) -> None:
     """Raise PermissionDenied if the schedule has a dump, and the user may not run commands in its app."""
     if spec.dump is not None and spec.volume in state.volumes:
-        authorise_commands(state, identity, spec.volume, spec.dump.app)
+        authorise_dump_commands(state, identity, spec.volume, spec.dump.app)
 
 
-def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupSpec | None) -> DumpApproval | None:
+def compute_dump_approval(
+    state: State, author: RequestAuthor, spec: BackupSpec, before: BackupSpec | None
+) -> DumpApproval | None:
     """Return the node access approved for the dump commands of `spec`, when `author` replaces schedule `before`.
 
     Unchanged commands never gain more access than they had. For example, an admin who suspends a tenant member's
@@ -41,6 +47,6 @@ def approve_dump(state: State, author: Author, spec: BackupSpec, before: BackupS
         earlier = before.approval or DumpApproval()
         powers, confined = earlier.powers, confined or earlier.confined
     else:
-        app = map_apps(state, spec.volume).get(spec.dump.app or "")
+        app = map_apps_mounting_volume(state, spec.volume).get(spec.dump.app or "")
         powers = [] if app is None else sorted(list_node_privileges(state, app.spec))
     return DumpApproval(powers=powers if author.may_change_nodes else [], confined=confined)

@@ -51,7 +51,7 @@ from runtime.engine.image_build import BuildOptions
 Check = Callable[[Any, Any, CheckContext], Violations]
 
 
-class Rule(Struct, frozen=True):
+class FieldAccessRule(Struct, frozen=True):
     """The access rule for one field. Any user who may write the object may set values that no check flags.
 
     Attributes:
@@ -67,23 +67,23 @@ class Rule(Struct, frozen=True):
     program: bool = True
 
 
-UNRESTRICTED = Rule(program=False)
+UNRESTRICTED = FieldAccessRule(program=False)
 """Rule for values that do not reach the node, or reach it only as a number or a time."""
-CONFINED = Rule()
+CONFINED = FieldAccessRule()
 """Rule for values that act only inside the containers, or that the node confines where it uses them."""
 
 
-def _assign_rule(rule: Rule, names: str) -> dict[str, Rule]:
+def _assign_rule(rule: FieldAccessRule, names: str) -> dict[str, FieldAccessRule]:
     return dict.fromkeys(names.split(), rule)
 
 
 _CONTAINER = {
-    **_assign_rule(Rule(power=values.any_value), "privileged devices gpus binds"),
+    **_assign_rule(FieldAccessRule(power=values.flag_any_value), "privileged devices gpus binds"),
     "gpu_vendor": UNRESTRICTED,
-    "cap_add": Rule(power=values.check_capabilities),
-    "security_opt": Rule(power=values.security_options, reserved=values.new_privileges),
-    "ulimits": Rule(reserved=values.check_ulimits),
-    "oom_score_adj": Rule(reserved=values.oom_score),
+    "cap_add": FieldAccessRule(power=values.check_capabilities),
+    "security_opt": FieldAccessRule(power=values.check_security_options, reserved=values.check_no_new_privileges),
+    "ulimits": FieldAccessRule(reserved=values.check_ulimits),
+    "oom_score_adj": FieldAccessRule(reserved=values.oom_score),
     # Nodes check with the registry before they use an image that another namespace has pulled.
     **_assign_rule(CONFINED, "image image_digest pull_policy"),
     **_assign_rule(CONFINED, "entrypoint command args env env_fields working_dir user group_add read_only cap_drop"),
@@ -97,9 +97,9 @@ _CONTAINER = {
 }
 _WORKLOAD = {
     **_CONTAINER,
-    **_assign_rule(Rule(power=values.host_mode), "network_mode pid ipc"),
-    "networks": Rule(reserved=values.check_networks),
-    "labels": Rule(reserved=values.check_labels, program=False),
+    **_assign_rule(FieldAccessRule(power=values.check_host_mode), "network_mode pid ipc"),
+    "networks": FieldAccessRule(reserved=values.check_networks),
+    "labels": FieldAccessRule(reserved=values.check_labels, program=False),
     # Validation allows only the kernel parameters of the replica's own Linux namespaces.
     "sysctls": CONFINED,
     **_assign_rule(CONFINED, "hostname extra_hosts dns dns_search dns_opt internal fs_group init_containers sidecars"),
@@ -112,11 +112,11 @@ _STRATEGY = {
 }
 _IMAGE = {**_assign_rule(CONFINED, "image image_digest"), "image_architectures": UNRESTRICTED}
 
-RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
+RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
     # -- apps and jobs
     AppSpec: {
         **_WORKLOAD,
-        "ports": Rule(reserved=values.host_ports),
+        "ports": FieldAccessRule(reserved=values.check_reserved_host_ports),
         **_assign_rule(
             CONFINED, "mode health_check service aliases virtual_services routes update_strategy image_updates"
         ),
@@ -139,8 +139,8 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     VirtualPort: _assign_rule(CONFINED, "port protocol name"),
     SideContainer: {**_CONTAINER, "name": CONFINED, "health_check": CONFINED},
     VolumeMount: {
-        "name": Rule(power=values.bound_volume),
-        "sub_path": Rule(reserved=values.host_sub_path),
+        "name": FieldAccessRule(power=values.check_disguised_bind_mount),
+        "sub_path": FieldAccessRule(reserved=values.check_hostpath_sub_path),
         **_assign_rule(CONFINED, "mount_path read_only per_replica no_copy"),
         **_assign_rule(UNRESTRICTED, "shared policy"),
     },
@@ -199,11 +199,11 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     Hook: {**_IMAGE, **_assign_rule(CONFINED, "command env"), **_assign_rule(UNRESTRICTED, "timeout retries")},
     # -- volumes and their backups
     Volume: {
-        "type": Rule(power=values.volume_type),
-        "filesystem": Rule(power=values.check_filesystem),
-        "mount_options": Rule(power=values.mount_options),
-        "server": Rule(power=values.check_server),
-        "path": Rule(reserved=values.check_exported_path),
+        "type": FieldAccessRule(power=values.check_volume_type),
+        "filesystem": FieldAccessRule(power=values.check_filesystem),
+        "mount_options": FieldAccessRule(power=values.mount_options),
+        "server": FieldAccessRule(power=values.check_server),
+        "path": FieldAccessRule(reserved=values.check_exported_path),
         # The driver is always Docker's `local`, and the labels stay in the cluster.
         **_assign_rule(
             UNRESTRICTED, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"
@@ -223,35 +223,39 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     # Only a user who may run commands in the app can configure a dump, and the API sets its approval; see dumps.py.
     Dump: _assign_rule(CONFINED, "app preset command restore_command"),
     DumpApproval: _assign_rule(CONFINED, "powers confined"),
-    DirectoryTarget: {"path": Rule(reserved=values.node_directory)},
+    DirectoryTarget: {"path": FieldAccessRule(reserved=values.flag_node_directory)},
     S3Target: {
-        "bucket": Rule(reserved=values.s3_credentials),
-        "endpoint": Rule(reserved=values.s3_endpoint),
+        "bucket": FieldAccessRule(reserved=values.check_s3_credentials),
+        "endpoint": FieldAccessRule(reserved=values.check_s3_endpoint),
         **_assign_rule(CONFINED, "prefix region addressing_style access_key_id secret_key_sealed guarded"),
     },
     Retention: _assign_rule(UNRESTRICTED, "count age"),
     # -- services
     ServiceChange: {
-        "ports": Rule(reserved=values.host_ports),
+        "ports": FieldAccessRule(reserved=values.check_reserved_host_ports),
         **_assign_rule(CONFINED, "endpoints health_check"),
         **_assign_rule(
             UNRESTRICTED, "load_balancing_strategy session_affinity session_timeout prefer proxy_protocol weights"
         ),
     },
     ServicePort: _assign_rule(CONFINED, "port target_port host_port protocol mode"),
-    GivenEndpoint: {"ip_address": Rule(reserved=values.endpoint_address), "port": CONFINED, "weight": UNRESTRICTED},
+    GivenEndpoint: {
+        "ip_address": FieldAccessRule(reserved=values.check_endpoint_address),
+        "port": CONFINED,
+        "weight": UNRESTRICTED,
+    },
     ServiceCheck: {
         **_assign_rule(CONFINED, "protocol path port command"),
         **_assign_rule(UNRESTRICTED, "interval timeout healthy_threshold unhealthy_threshold"),
     },
     # -- builds and pipelines
     BuildOptions: {
-        "network": Rule(power=values.host_mode),
+        "network": FieldAccessRule(power=values.check_host_mode),
         # The building node checks the images that these refer to (runtime/builds).
         **_assign_rule(CONFINED, "dockerfile args cache_from"),
         **_assign_rule(CONFINED, "target labels platform platforms extra_hosts contexts has_credentials"),
         **_assign_rule(UNRESTRICTED, "no_cache no_cache_filter pull shm_size"),
-        "ulimits": Rule(reserved=values.check_ulimits),
+        "ulimits": FieldAccessRule(reserved=values.check_ulimits),
     },
     PipelineSpec: {
         # Nodes reject URLs that resolve to themselves (runtime/user_urls.py). Git is limited to HTTPS or SSH, and to
@@ -290,7 +294,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
 _INDEX = re.compile(r"\[[0-9]+\]")
 
 
-class Finding(Struct, frozen=True):
+class RestrictedValue(Struct, frozen=True):
     """A restricted value in a spec, which needs the permission `nodes:update`.
 
     Attributes:
@@ -310,7 +314,7 @@ class Finding(Struct, frozen=True):
         return _INDEX.sub("", self.path), repr(self.item)
 
 
-def find_restricted(value: Struct, scene: CheckContext, prefix: str = "") -> Iterator[Finding]:
+def find_restricted_values(value: Struct, scene: CheckContext, prefix: str = "") -> Iterator[RestrictedValue]:
     """Yield the restricted values in `value`, which must be valid.
 
     Raises KeyError for a struct or field without a rule.
@@ -322,12 +326,12 @@ def find_restricted(value: Struct, scene: CheckContext, prefix: str = "") -> Ite
             continue
         for check, is_power in ((rule.power, True), (rule.reserved, False)):
             for item, reason in () if check is None else check(inner, value, scene):
-                yield Finding(prefix + name, item, reason, is_power)
+                yield RestrictedValue(prefix + name, item, reason, is_power)
         if isinstance(inner, Struct):
-            yield from find_restricted(inner, scene, f"{prefix}{name}.")
+            yield from find_restricted_values(inner, scene, f"{prefix}{name}.")
         elif isinstance(inner, list) and _may_be_restricted(type(inner[0])):
             for i, item in enumerate(inner):
-                yield from find_restricted(item, scene, f"{prefix}{name}[{i}].")
+                yield from find_restricted_values(item, scene, f"{prefix}{name}[{i}].")
 
 
 def _may_be_restricted(kind: type) -> bool:
@@ -335,7 +339,7 @@ def _may_be_restricted(kind: type) -> bool:
     return issubclass(kind, Struct) and kind not in (Port, ServicePort, HttpRoute)
 
 
-def describe_program(value: object, path: str = "") -> dict[str, object]:
+def collect_runtime_fields(value: object, path: str = "") -> dict[str, object]:
     """Return the values in a spec that decide what its containers run, by the paths of their fields."""
     if isinstance(value, Struct):
         rules, prefix = RULES[type(value)], f"{path}." if path else ""
@@ -344,4 +348,4 @@ def describe_program(value: object, path: str = "") -> dict[str, object]:
         parts = [(f"{path}[{i}]", item) for i, item in enumerate(value)]
     else:
         return {} if value is None else {path: value}
-    return {key: leaf for where, part in parts for key, leaf in describe_program(part, where).items()}
+    return {key: leaf for where, part in parts for key, leaf in collect_runtime_fields(part, where).items()}

@@ -7,23 +7,23 @@ addition, a service may exist before its app, with a health check command that t
 
 from __future__ import annotations
 
-from api.admission.host_access.privileged_containers import Author, find_powers
+from api.admission.host_access.privileged_containers import RequestAuthor, find_node_access_settings
 from api.http.errors import Conflict, PermissionDenied
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import process_lacks
-from consensus.model.host_access import TRUST_LABEL, is_delegated, is_open_to_roles
+from consensus.model.host_access import TRUST_LABEL, accepts_namespace_users, is_delegated
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.security.confinement import is_confined
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+def authorise_indirect_change(state: State, author: RequestAuthor, spec: WorkloadSpec, what: str) -> None:
     """Raise PermissionDenied if a namespace member changes `what` while `spec` may run on the process engine."""
-    if not author.reach.everywhere and (node := _find_untrusting_node(state, spec)) is not None:
+    if not author.reach.everywhere and (node := _find_untrusting_process_node(state, spec)) is not None:
         raise PermissionDenied(
             f"{what}: {short(spec.name)!r} may be placed on node {node.id}, which has the process engine. Update"
             f" {short(spec.name)!r} yourself first, which keeps it off that node, or ask an admin for"
@@ -31,7 +31,9 @@ def authorise_indirect_change(state: State, author: Author, spec: WorkloadSpec, 
         )
 
 
-def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec | None) -> None:
+def reject_inherited_check_commands(
+    state: State, author: RequestAuthor, spec: WorkloadSpec, before: WorkloadSpec | None
+) -> None:
     """Raise Conflict if changing `before` to `spec` would run a service's health check command with node access.
 
     Services do not record who wrote their checks, so this also rejects checks that an admin wrote.
@@ -39,10 +41,14 @@ def refuse_inherited_commands(state: State, author: Author, spec: WorkloadSpec, 
     if not isinstance(spec, AppSpec) or not (services := _find_services_with_commands(state, spec)):
         return
     present = _find_services_with_commands(state, before) if isinstance(before, AppSpec) else set()
-    if find_powers(state, spec) and not is_delegated(spec):
-        added = services - present if before is not None and find_powers(state, before) else services
+    if find_node_access_settings(state, spec) and not is_delegated(spec):
+        added = services - present if before is not None and find_node_access_settings(state, before) else services
         where = "with this app's access to its node"
-    elif author.reach.everywhere and _has_members(state, spec.namespace) and _find_untrusting_node(state, spec):
+    elif (
+        author.reach.everywhere
+        and _has_namespace_scoped_users(state, spec.namespace)
+        and _find_untrusting_process_node(state, spec)
+    ):
         added, where = services - present, "as the daemon's user on nodes with the process engine"
     else:
         return
@@ -58,23 +64,23 @@ def _find_services_with_commands(state: State, spec: AppSpec) -> set[str]:
     """Return the keys of the app's services whose health checks run a command in its containers."""
     names = {spec.service or spec.name, *spec.aliases, *filter(None, spec.ports_by_service)}
     found = (
-        state.services.get(find_or_make_key(map_namespaces(state, "services"), spec.namespace, short(name)))
+        state.services.get(find_or_make_key(make_namespace_lookup(state, "services"), spec.namespace, short(name)))
         for name in names
     )
     return {each.name for each in found if each and each.health_check and each.health_check.command}
 
 
-def _find_untrusting_node(state: State, spec: WorkloadSpec) -> Node | None:
+def _find_untrusting_process_node(state: State, spec: WorkloadSpec) -> Node | None:
     """Return a process engine node that may get replicas of `spec` although it does not trust their namespace."""
     if is_confined(state, spec.name) or state.is_isolated(spec.namespace) or process_lacks(spec):
         return None
-    tenant = state.find_node_tenant(spec.namespace)
+    tenant = state.find_required_tenant_label(spec.namespace)
     nodes = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant))
-    closed = {node.id: node for node in nodes if not is_open_to_roles(node, spec.namespace)}
+    closed = {node.id: node for node in nodes if not accepts_namespace_users(node, spec.namespace)}
     return closed[min(closed)] if closed else None
 
 
-def _has_members(state: State, namespace: str) -> bool:
+def _has_namespace_scoped_users(state: State, namespace: str) -> bool:
     """Return whether a tenant or a role grants permissions that are limited to `namespace`."""
     scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
     return state.find_tenant(namespace) is not None or f"namespace/{namespace}" in scopes

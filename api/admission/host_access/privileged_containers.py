@@ -11,17 +11,17 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission.host_access.fields import describe_program, find_restricted
+from api.admission.host_access.fields import collect_runtime_fields, find_restricted_values
 from api.admission.host_access.values import CheckContext
 from api.auth.identity import Identity
 from api.http.errors import PermissionDenied
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.authorization.access import CHANGE_NODES, VIEW_ENV
 from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.log.features import CONFINED_WORKLOADS
 from consensus.model.app_spec import AppSpec
 from consensus.model.engine_support import PROCESS, process_lacks
-from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, is_delegated, is_open_to_roles
+from consensus.model.host_access import DELEGATED_LABEL, TRUST_LABEL, accepts_namespace_users, is_delegated
 from consensus.model.namespace import format_for_command, short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.ownership import AuthorRights
@@ -34,7 +34,7 @@ PERMISSION = f"{CHANGE_NODES.permission}, which role {CHANGE_NODES.access.role} 
 _MAX_LISTED = 5
 
 
-class Author(Struct, frozen=True):
+class RequestAuthor(Struct, frozen=True):
     """The user who made a request.
 
     Attributes:
@@ -61,7 +61,7 @@ class Author(Struct, frozen=True):
         return "cluster" if self.identity.without_run.reach(VIEW_ENV).everywhere else "namespaces"
 
     @property
-    def lacked_permission(self) -> str:
+    def missing_permission_text(self) -> str:
         """Text for error messages that names the permission needed for node access, and how to get it."""
         run = self.identity.run
         if limits := self.identity.input_limits:
@@ -84,14 +84,14 @@ def format_paths(paths: Iterable[str]) -> str:
     )
 
 
-def find_powers(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
+def find_node_access_settings(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
     """Return the paths of the settings that give the containers access to their node, by `Finding.key`."""
-    found = find_restricted(spec, CheckContext(state, spec.namespace, EVERYWHERE))
+    found = find_restricted_values(spec, CheckContext(state, spec.namespace, EVERYWHERE))
     return {finding.key: finding.path for finding in found if finding.is_power}
 
 
-def authorise_program(
-    state: State, author: Author, spec: WorkloadSpec, before: WorkloadSpec, strategy: Strategy | None = None
+def authorise_privileged_change(
+    state: State, author: RequestAuthor, spec: WorkloadSpec, before: WorkloadSpec, strategy: Strategy | None = None
 ) -> None:
     """Raise PermissionDenied if changing `before` to `spec` would run something new with node access.
 
@@ -99,13 +99,15 @@ def authorise_program(
     """
     if author.may_change_nodes or is_delegated(before):
         return
-    powers = find_powers(state, before)
+    powers = find_node_access_settings(state, before)
     if not powers:
         return
-    known = [_describe(state, each) for each in (before, *_list_approved_revisions(state, before, powers))]
-    hooks = describe_program(strategy, "update_strategy")
+    known = [
+        _normalise_runtime_fields(state, each) for each in (before, *_list_approved_revisions(state, before, powers))
+    ]
+    hooks = collect_runtime_fields(strategy, "update_strategy")
     changed = [path for path, value in hooks.items() if known[0].get(path) != value]
-    if find_powers(state, spec) and (wanted := _describe(state, spec)) not in known:
+    if find_node_access_settings(state, spec) and (wanted := _normalise_runtime_fields(state, spec)) not in known:
         changed += [path for path in {**wanted, **known[0]} if wanted.get(path) != known[0].get(path)]
     if changed:
         raise _node_access_error(author, format_paths(changed), before, powers.values())
@@ -118,53 +120,59 @@ def _list_approved_revisions(
     app = state.apps.get(spec.name)
     for entry in () if app is None else app.history:
         earlier = state.specs.get((spec.name, entry.revision))
-        if earlier is not None and not is_delegated(earlier) and find_powers(state, earlier).keys() == powers.keys():
+        if (
+            earlier is not None
+            and not is_delegated(earlier)
+            and find_node_access_settings(state, earlier).keys() == powers.keys()
+        ):
             yield earlier
 
 
-def _describe(state: State, spec: WorkloadSpec) -> dict[str, object]:
+def _normalise_runtime_fields(state: State, spec: WorkloadSpec) -> dict[str, object]:
     """Return the fields that decide what a spec runs, normalised so that a stored spec equals the request that wrote
     it.
 
     Stored specs refer to other objects by their state keys, whereas requests use names.
     """
-    written = as_written(state, spec)
+    written = to_user_facing_spec(state, spec)
     if isinstance(written, AppSpec):
         written = replace(written, service=written.service or short(spec.name))
-    return describe_program(written)
+    return collect_runtime_fields(written)
 
 
-def authorise_control(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+def authorise_workload_control(state: State, author: RequestAuthor, spec: WorkloadSpec, what: str) -> None:
     """Raise PermissionDenied unless the user may control what the containers of a stored spec run.
 
     `what` names the input that is being changed.
     """
-    authorise_power(state, author, spec, what)
-    authorise_engine(state, author, spec, what)
+    authorise_node_access(state, author, spec, what)
+    authorise_process_engine_use(state, author, spec, what)
 
 
-def authorise_entry(state: State, author: Author, task: Task, what: str) -> None:
+def authorise_container_access(state: State, author: RequestAuthor, task: Task, what: str) -> None:
     """Raise PermissionDenied unless the user may exec in, copy files to or from, or connect to `task`."""
     spec, node = state.resolve_spec(task), state.nodes.get(task.node_id or "")
-    authorise_power(state, author, spec, what)
-    if not author.reach.everywhere and node is not None and not is_open_to_roles(node, spec.namespace):
+    authorise_node_access(state, author, spec, what)
+    if not author.reach.everywhere and node is not None and not accepts_namespace_users(node, spec.namespace):
         raise _process_engine_error(what, node, spec.namespace)
 
 
-def authorise_power(state: State, author: Author, spec: WorkloadSpec, what: str) -> None:
+def authorise_node_access(state: State, author: RequestAuthor, spec: WorkloadSpec, what: str) -> None:
     """Raise PermissionDenied if the containers of `spec` have node access that the user lacks."""
-    if not author.may_change_nodes and not is_delegated(spec) and (powers := find_powers(state, spec)):
+    if not author.may_change_nodes and not is_delegated(spec) and (powers := find_node_access_settings(state, spec)):
         raise _node_access_error(author, what, spec, powers.values())
 
 
-def _node_access_error(author: Author, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
+def _node_access_error(author: RequestAuthor, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
     return PermissionDenied(
         f"{what}: {short(spec.name)!r} has access to its node ({format_paths(powers)}), so this needs permission"
-        f" {author.lacked_permission}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
+        f" {author.missing_permission_text}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
     )
 
 
-def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str, *, has_hooks: bool = False) -> None:
+def authorise_process_engine_use(
+    state: State, author: RequestAuthor, spec: WorkloadSpec, what: str, *, has_hooks: bool = False
+) -> None:
     """Raise PermissionDenied if a namespace-limited user writes a `spec` that the process engine would run.
 
     The process engine runs commands without isolation. If other nodes can run the spec, it is allowed, and the
@@ -172,9 +180,9 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
     """
     if author.reach.everywhere:
         return
-    namespace, tenant = spec.namespace, state.find_node_tenant(spec.namespace)
+    namespace, tenant = spec.namespace, state.find_required_tenant_label(spec.namespace)
     nodes = [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant)]
-    closed = {node.id: node for node in nodes if not is_open_to_roles(node, namespace)}
+    closed = {node.id: node for node in nodes if not accepts_namespace_users(node, namespace)}
     if not closed:
         return
     tasks = (
@@ -189,7 +197,7 @@ def authorise_engine(state: State, author: Author, spec: WorkloadSpec, what: str
         raise _process_engine_error(what, used or closed[min(closed)], namespace)
 
 
-def explain_engines(state: State, namespaces: Collection[str]) -> str:
+def explain_process_engine_limits(state: State, namespaces: Collection[str]) -> str:
     """Explain how process engine nodes affect the users of `namespaces`, or return "" if there are no such nodes."""
     nodes = [
         node for node in state.nodes.values() if node.facts.engine == PROCESS and node.status is not NodeStatus.LEFT

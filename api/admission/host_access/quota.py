@@ -9,7 +9,7 @@ from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.tenant import Use, describe_exceeded_quotas
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.mirror_quota import count_tenant_use
 from consensus.queries.volumes.volume_groups import count_copies, make_default_policy
 from consensus.store import lookups
@@ -17,15 +17,15 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
-def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
+def check_replica_volume_quota(state: State, spec: AppSpec) -> None:
     """Raise Conflict if `spec` needs more per-replica volumes than before, and they exceed the tenant's quota."""
     tenant = state.find_tenant(spec.namespace)
-    if tenant is None or tenant.resource_quotas.storage_limit is None or not spec.has_own_volumes:
+    if tenant is None or tenant.resource_quotas.storage_limit is None or not spec.has_per_replica_volumes:
         return
-    key = find_or_make_key(map_namespaces(state, "apps"), spec.namespace, short(spec.name))
+    key = find_or_make_key(make_namespace_lookup(state, "apps"), spec.namespace, short(spec.name))
     names = state.find(lookups.APPS_WITH_OWN_VOLUMES, *tenant.namespaces)
-    coming = {name: _count_missing(state, state.apps[name].spec) for name in names}
-    before, wanted = coming.pop(key, 0), _count_missing(state, spec)
+    coming = {name: _count_missing_volume_copies(state, state.apps[name].spec) for name in names}
+    before, wanted = coming.pop(key, 0), _count_missing_volume_copies(state, spec)
     if wanted <= before:
         return
     used, more = count_tenant_use(state, tenant), Use(without_size=wanted + sum(coming.values()))
@@ -33,13 +33,13 @@ def refuse_replica_volumes(state: State, spec: AppSpec) -> None:
         raise Conflict(f"volumes: those with per_replica exceed a quota of tenant {tenant.id!r}: {exceeded}")
 
 
-def _count_missing(state: State, spec: AppSpec) -> int:
+def _count_missing_volume_copies(state: State, spec: AppSpec) -> int:
     """Return how many volume copies would still have to be created if the app scaled to its maximum replicas."""
     names = {short(mount.name) for mount in spec.all_volumes if mount.per_replica}
     own = state.find(lookups.VOLUMES_BY_STEM, *((spec.namespace, name) for name in names))
     present = sum(1 <= int(key.rpartition("-")[2]) <= spec.max_replicas for key in own)
     # The number of copies comes from the mounts, the cluster's default, or a volume that all replicas share.
-    homes = map_namespaces(state, "volumes")
+    homes = make_namespace_lookup(state, "volumes")
     shared = [
         find_or_make_key(homes, spec.namespace, short(each.name)) for each in spec.all_volumes if not each.per_replica
     ]

@@ -19,16 +19,16 @@ from consensus.authorization.scopes import resolve_scope
 from consensus.model.app_spec import Port
 from consensus.model.backup import S3Target
 from consensus.model.container_settings import Ulimit
-from consensus.model.container_values import security_option
-from consensus.model.host_access import DELEGATED_LABEL, added_capabilities, loosening_options
+from consensus.model.container_values import parse_security_option
+from consensus.model.host_access import DELEGATED_LABEL, added_capabilities, list_unsafe_security_options
 from consensus.model.mounts import VolumeMount, normalize_path
 from consensus.model.namespace import short
 from consensus.model.network import Network, in_ranges
 from consensus.model.service import ServicePort
-from consensus.model.urls import server_problems
+from consensus.model.urls import find_host_port_problems
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.network.domains import get_domain_ports
 from consensus.queries.network.node_addresses import is_node_address
 from consensus.store import lookups
@@ -85,11 +85,11 @@ class CheckContext(Struct, frozen=True):
 # -- containers
 
 
-def any_value(value: object, owner: object, scene: CheckContext) -> Violations:
+def flag_any_value(value: object, owner: object, scene: CheckContext) -> Violations:
     yield from ((item, "") for item in (value if isinstance(value, list) else [value]))
 
 
-def host_mode(value: str, owner: object, scene: CheckContext) -> Violations:
+def check_host_mode(value: str, owner: object, scene: CheckContext) -> Violations:
     if value == "host":
         yield value, ""
 
@@ -98,12 +98,12 @@ def check_capabilities(names: Sequence[str], owner: object, scene: CheckContext)
     yield from ((name, "") for name in added_capabilities(names))
 
 
-def security_options(options: Sequence[str], owner: object, scene: CheckContext) -> Violations:
-    yield from ((option, "") for option in loosening_options(options))
+def check_security_options(options: Sequence[str], owner: object, scene: CheckContext) -> Violations:
+    yield from ((option, "") for option in list_unsafe_security_options(options))
 
 
-def new_privileges(options: Sequence[str], owner: object, scene: CheckContext) -> Violations:
-    if any(security_option(option) == ("no-new-privileges", "false") for option in options):
+def check_no_new_privileges(options: Sequence[str], owner: object, scene: CheckContext) -> Violations:
+    if any(parse_security_option(option) == ("no-new-privileges", "false") for option in options):
         yield False, "no-new-privileges=false overrides a restriction of the node's engine"
 
 
@@ -128,29 +128,29 @@ def check_labels(given: Mapping[str, str], owner: object, scene: CheckContext) -
             yield (name, value), f"nodes trust labels that begin with `hivemind.`, such as {name[:100]!r}"
 
 
-def bound_volume(name: str, mount: VolumeMount, scene: CheckContext) -> Violations:
+def check_disguised_bind_mount(name: str, mount: VolumeMount, scene: CheckContext) -> Violations:
     """Flag the mount of a volume that is effectively a bind mount of the node's files.
 
     Earlier versions let every user create such volumes, so their existence does not prove an admin's consent.
     """
-    volume = _volume(name, scene)
+    volume = _find_volume(name, scene)
     if volume is not None and volume.is_disguised_bind:
         yield volume.name, ""
 
 
-def host_sub_path(path: str, mount: VolumeMount, scene: CheckContext) -> Violations:
+def check_hostpath_sub_path(path: str, mount: VolumeMount, scene: CheckContext) -> Violations:
     """Flag a `sub_path` in a hostpath volume.
 
     Another container could replace the directory with a link between the node's check and the engine's mount.
     """
-    volume = _volume(mount.name, scene)
+    volume = _find_volume(mount.name, scene)
     if volume is not None and volume.type == "hostpath":
         yield (volume.name, path), "in a volume of type hostpath, a symbolic link can lead it to any file of the node"
 
 
-def _volume(name: str, scene: CheckContext) -> Volume | None:
+def _find_volume(name: str, scene: CheckContext) -> Volume | None:
     return scene.state.volumes.get(
-        find_or_make_key(map_namespaces(scene.state, "volumes"), scene.namespace, short(name))
+        find_or_make_key(make_namespace_lookup(scene.state, "volumes"), scene.namespace, short(name))
     )
 
 
@@ -167,29 +167,29 @@ def check_networks(names: Sequence[str], owner: object, scene: CheckContext) -> 
     if scene.reach.everywhere or state.is_isolated(scene.namespace):
         return
     for name in dict.fromkeys(names):
-        if any(state.get_members(lookup, (name, scene.namespace)) for lookup in lookups.BY_NETWORK.values()):
+        if any(state.get_indexed_keys(lookup, (name, scene.namespace)) for lookup in lookups.BY_NETWORK.values()):
             continue
-        users = (spec for spec in _list_workloads(state, name) if name in spec.networks)
+        users = (spec for spec in _list_network_workloads(state, name) if name in spec.networks)
         namespaces = {spec.namespace for spec in users if not state.is_isolated(spec.namespace)}
         if scene.namespace in namespaces:
             continue
         # A stack's network names start with its namespace, and are reserved for it even before its first deploy.
         prefix = name.partition("_")[0] if "_" in name else scene.namespace
-        is_kept = not namespaces and scene.is_foreign(prefix) and _is_known(state, prefix)
+        is_kept = not namespaces and scene.is_foreign(prefix) and _is_namespace_in_use(state, prefix)
         if is_kept or any(map(scene.is_foreign, namespaces)):
             yield name, f"network {name!r} belongs to another namespace"
 
 
-def _list_workloads(state: State, network: str) -> Iterator[WorkloadSpec]:
+def _list_network_workloads(state: State, network: str) -> Iterator[WorkloadSpec]:
     """Yield the specs of the network's apps and jobs, and the new specs of all running deployments."""
     for table, lookup in lookups.BY_NETWORK.items():
-        yield from (getattr(state, table)[key].spec for key in state.get_members(lookup, network))
+        yield from (getattr(state, table)[key].spec for key in state.get_indexed_keys(lookup, network))
     for name in state.changing_apps:
         deployment = state.find_deployment(state.apps[name])
         yield from (state.specs[name, revision] for revision in (deployment.new_revisions if deployment else ()))
 
 
-def _is_known(state: State, namespace: str) -> bool:
+def _is_namespace_in_use(state: State, namespace: str) -> bool:
     scopes = (permission.scope for role in state.roles.values() for permission in role.permissions)
     return (
         namespace in state.tenant_by_namespace
@@ -198,7 +198,7 @@ def _is_known(state: State, namespace: str) -> bool:
     )
 
 
-def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: CheckContext) -> Violations:
+def check_reserved_host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: CheckContext) -> Violations:
     """Flag published ports that nodes reserve for their own services.
 
     After a reboot, a published port could be opened before the program that the port is meant for.
@@ -215,7 +215,7 @@ def host_ports(ports: Sequence[Port | ServicePort], owner: object, scene: CheckC
             yield key, f"nodes keep host_port {port.host_port}/{port.protocol} for {kept[key]}"
 
 
-def endpoint_address(address: str, owner: Struct, scene: CheckContext) -> Violations:
+def check_endpoint_address(address: str, owner: Struct, scene: CheckContext) -> Violations:
     state = scene.state
     network = Network() if state.cluster is None else state.cluster.network
     if in_ranges(network.ranges, address):
@@ -227,7 +227,7 @@ def endpoint_address(address: str, owner: Struct, scene: CheckContext) -> Violat
 # -- volumes
 
 
-def volume_type(kind: str, owner: object, scene: CheckContext) -> Violations:
+def check_volume_type(kind: str, owner: object, scene: CheckContext) -> Violations:
     if kind == "hostpath":
         yield kind, ""
 
@@ -254,7 +254,7 @@ def mount_options(text: str, volume: Volume, scene: CheckContext) -> Violations:
 def check_server(host: str, volume: Volume, scene: CheckContext) -> Violations:
     bare = host.strip("[]")
     # The host is inserted into the mount options and the device path.
-    if any(server_problems("", f"[{bare}]" if ":" in bare else host)):
+    if any(find_host_port_problems("", f"[{bare}]" if ":" in bare else host)):
         yield host, "anything but a host name or an IP address can inject mount options"
     elif is_node_address(scene.state, host):
         yield host, f"{host} resolves to a node or a link-local address"
@@ -268,7 +268,7 @@ def check_exported_path(path: str, volume: Volume, scene: CheckContext) -> Viola
     if scene.reach.everywhere or not _is_nfs(volume):
         return
     wanted = PurePosixPath(normalize_path(path))
-    for other in map(scene.state.volumes.__getitem__, scene.state.get_members(lookups.REMOTE_VOLUMES, True)):
+    for other in map(scene.state.volumes.__getitem__, scene.state.get_indexed_keys(lookups.REMOTE_VOLUMES, True)):
         if _is_nfs(other) and _host(other) == _host(volume) and scene.is_foreign(other.namespace):
             taken = PurePosixPath(normalize_path(other.path or ""))
             if wanted.is_relative_to(taken) or taken.is_relative_to(wanted):
@@ -287,16 +287,16 @@ def _host(volume: Volume) -> str:
 # -- backups
 
 
-def node_directory(path: str, owner: object, scene: CheckContext) -> Violations:
+def flag_node_directory(path: str, owner: object, scene: CheckContext) -> Violations:
     yield path, "it is a directory of the node"
 
 
-def s3_credentials(bucket: str, target: S3Target, scene: CheckContext) -> Violations:
+def check_s3_credentials(bucket: str, target: S3Target, scene: CheckContext) -> Violations:
     if target.access_key_id is None:
         yield bucket, "without access_key_id, requests use the node's own credentials"
 
 
-def s3_endpoint(url: str, owner: object, scene: CheckContext) -> Violations:
+def check_s3_endpoint(url: str, owner: object, scene: CheckContext) -> Violations:
     host = urlsplit(url).hostname or ""
     if is_node_address(scene.state, host):
         yield url, f"{host} resolves to a node or a link-local address"

@@ -25,7 +25,7 @@ from consensus.model.login_provider import DEFAULT_SCOPES, LoginProvider
 LIFETIME_S = 600.0
 
 
-class Flow(Struct, frozen=True, kw_only=True):
+class LoginFlow(Struct, frozen=True, kw_only=True):
     """The secrets of one login.
 
     Attributes:
@@ -40,9 +40,9 @@ class Flow(Struct, frozen=True, kw_only=True):
     expires_at_s: float
 
 
-def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -> Flow:
+def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -> LoginFlow:
     client = "browser" if terminal_port is None else f"terminal-{terminal_port}"
-    return Flow(
+    return LoginFlow(
         issuer=provider.issuer,
         state=f"{client}.{secrets.token_urlsafe(18)}",
         nonce=secrets.token_urlsafe(18),
@@ -52,7 +52,7 @@ def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -
 
 
 def format_authorization_url(
-    endpoint: str, provider: LoginProvider, flow: Flow, supported: Collection[str] | None
+    endpoint: str, provider: LoginProvider, flow: LoginFlow, supported: Collection[str] | None
 ) -> str:
     """Return the provider's URL at which the user logs in. `endpoint` may already have a query string.
 
@@ -75,20 +75,20 @@ def format_authorization_url(
     return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
 
 
-def seal(flow: Flow, token_key: bytes) -> str:
-    return base64.urlsafe_b64encode(_make_box(token_key).encrypt(msgspec.json.encode(flow))).decode()
+def seal(flow: LoginFlow, token_key: bytes) -> str:
+    return base64.urlsafe_b64encode(_make_secret_box(token_key).encrypt(msgspec.json.encode(flow))).decode()
 
 
-def unseal(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> Flow:
+def unseal(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> LoginFlow:
     """Decrypt a flow. Raises AuthenticationFailed if it has expired or none of `token_keys` decrypts it."""
     for key in token_keys:
         with suppress(CryptoError, ValueError):
-            flow = msgspec.json.decode(_make_box(key).decrypt(base64.urlsafe_b64decode(sealed)), type=Flow)
+            flow = msgspec.json.decode(_make_secret_box(key).decrypt(base64.urlsafe_b64decode(sealed)), type=LoginFlow)
             if flow.expires_at_s <= now_s:
                 raise AuthenticationFailed(f"the login took more than {LIFETIME_S / 60:g} minutes; start a new one")
             return flow
     raise AuthenticationFailed("flow: expected the value with which this cluster has begun the login")
 
 
-def _make_box(token_key: bytes) -> SecretBox:
+def _make_secret_box(token_key: bytes) -> SecretBox:
     return SecretBox(hmac.digest(token_key, b"single sign-on flow", hashlib.sha256))

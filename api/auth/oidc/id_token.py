@@ -28,19 +28,19 @@ def validate(
     try:
         claims = _decode(token, keys, provider)
     except jwt.InvalidIssuerError:
-        raise _refuse(f"its issuer is not {provider.issuer}") from None
+        raise _make_rejection_error(f"its issuer is not {provider.issuer}") from None
     except jwt.InvalidAudienceError:
-        raise _refuse("its audience is not this cluster's client_id") from None
+        raise _make_rejection_error("its audience is not this cluster's client_id") from None
     except jwt.PyJWTError as error:
-        raise _refuse(str(error)[:200]) from None
+        raise _make_rejection_error(str(error)[:200]) from None
     has_other_audiences = isinstance(claims["aud"], list) and len(set(claims["aud"])) > 1
     if claims.get("azp", None if has_other_audiences else provider.client_id) != provider.client_id:
-        raise _refuse("its authorized party (azp) is not this cluster's client_id")
+        raise _make_rejection_error("its authorized party (azp) is not this cluster's client_id")
     if claims["nonce"] != nonce:
-        raise _refuse("its nonce belongs to another login")
+        raise _make_rejection_error("its nonce belongs to another login")
     subject = claims["sub"]
     if not (isinstance(subject, str) and 0 < len(subject) <= _MAX_SUBJECT_LENGTH and subject.isprintable()):
-        raise _refuse(f"its subject is not a text of 1 to {_MAX_SUBJECT_LENGTH} characters")
+        raise _make_rejection_error(f"its subject is not a text of 1 to {_MAX_SUBJECT_LENGTH} characters")
     _check_times(claims, now_s)
     return claims
 
@@ -49,8 +49,10 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
     header = jwt.get_unverified_header(token)
     algorithm = header.get("alg")
     if algorithm not in _ALGORITHMS:
-        raise _refuse(f"expected one of the algorithms {', '.join(_ALGORITHMS)}, got {str(algorithm)[:20]!r}")
-    for key in _load_keys(keys, header.get("kid"), algorithm):
+        raise _make_rejection_error(
+            f"expected one of the algorithms {', '.join(_ALGORITHMS)}, got {str(algorithm)[:20]!r}"
+        )
+    for key in _load_candidate_keys(keys, header.get("kid"), algorithm):
         with suppress(jwt.InvalidSignatureError):
             claims: Claims = jwt.decode(
                 token,
@@ -68,10 +70,10 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
                 },
             )
             return claims
-    raise _refuse("it is not signed by any of the provider's current keys")
+    raise _make_rejection_error("it is not signed by any of the provider's current keys")
 
 
-def _load_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, algorithm: str) -> Iterator[jwt.PyJWK]:
+def _load_candidate_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, algorithm: str) -> Iterator[jwt.PyJWK]:
     """Yield the keys that could have made the signature. A JWK set may also hold keys of other types and uses."""
     for key in keys:
         if key_id in (None, key.get("kid")) and key.get("use", "sig") == "sig" and key.get("alg") in (None, algorithm):
@@ -84,14 +86,14 @@ def _load_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, algorithm:
 def _check_times(claims: Claims, now_s: float) -> None:
     expires_s, issued_s, begins_s = claims["exp"], claims["iat"], claims.get("nbf", 0)
     if not all(isinstance(time_s, int | float) for time_s in (expires_s, issued_s, begins_s)):
-        raise _refuse("its times are not numbers")
+        raise _make_rejection_error("its times are not numbers")
     if not now_s - CLOCK_SKEW_S < expires_s:
-        raise _refuse("it has expired; check the clocks of the provider and the nodes")
+        raise _make_rejection_error("it has expired; check the clocks of the provider and the nodes")
     if not max(issued_s, begins_s) <= now_s + CLOCK_SKEW_S:
-        raise _refuse("it is not valid yet; check the clocks of the provider and the nodes")
+        raise _make_rejection_error("it is not valid yet; check the clocks of the provider and the nodes")
 
 
-def _refuse(reason: str) -> AuthenticationFailed:
+def _make_rejection_error(reason: str) -> AuthenticationFailed:
     return AuthenticationFailed(f"the provider's ID token is refused: {reason}")
 
 
@@ -124,7 +126,7 @@ def read_groups(claims: Claims, name: str) -> frozenset[str]:
     return frozenset(each for each in values if isinstance(each, str))
 
 
-def read_name(claims: Claims, name: str) -> str:
+def read_username(claims: Claims, name: str) -> str:
     """Return the user's name: the claim `name`, or else the e-mail address, or else the subject."""
     values = (find_claim(claims, each) for each in (name, "email", "sub"))
     return next(value for value in values if isinstance(value, str) and value and value.isprintable())

@@ -14,7 +14,7 @@ import trio
 from msgspec import Struct
 
 from api.auth.oidc import id_token
-from api.auth.oidc.flow import Flow
+from api.auth.oidc.flow import LoginFlow
 from api.auth.oidc.id_token import Claims
 from api.deps import Deps
 from api.http.errors import AuthenticationFailed, Conflict, Unavailable
@@ -60,7 +60,7 @@ class _Error(Struct, frozen=True):
     error_description: str | None = None
 
 
-class Providers:
+class OidcClient:
     """An HTTP client for OpenID Connect providers.
 
     The methods raise Conflict if a provider is unreachable or does not match its settings. They do not raise
@@ -88,7 +88,7 @@ class Providers:
         self._known[provider.issuer] = (now_s + METADATA_CACHE_TTL_S, metadata)
         return metadata
 
-    async def redeem(self, provider: LoginProvider, flow: Flow, *, code: str, issuer: str | None) -> Claims:
+    async def exchange_code(self, provider: LoginProvider, flow: LoginFlow, *, code: str, issuer: str | None) -> Claims:
         """Exchange the authorization `code` for an ID token, and return the user's validated claims.
 
         `issuer` is the `iss` parameter that came with the code. Raises AuthenticationFailed.
@@ -102,7 +102,7 @@ class Providers:
             "redirect_uri": provider.redirect_url,
             "code_verifier": flow.verifier,
         }
-        fields, headers = _make_client_login(provider.client_id, self._read_secret(provider), metadata)
+        fields, headers = _make_client_credentials(provider.client_id, self._read_client_secret(provider), metadata)
         async with self._connect(provider) as http:
             tokens = await _fetch(http, metadata.token_endpoint, _Tokens, form=form | fields, headers=headers)
             # Never cache the keys. Logins are rare, and this way key additions and withdrawals take effect immediately.
@@ -123,7 +123,7 @@ class Providers:
             raise AuthenticationFailed("the provider's user info is about another subject than its ID token")
         return {**more, **{name: value for name, value in claims.items() if value is not None}}
 
-    def _read_secret(self, provider: LoginProvider) -> str | None:
+    def _read_client_secret(self, provider: LoginProvider) -> str | None:
         if not provider.secret:
             return None
         state = self._deps.replica.state
@@ -146,7 +146,9 @@ class Providers:
         raise Conflict(f"{provider.issuer} does not respond within {TIMEOUT_S:g} s")
 
 
-def _make_client_login(client_id: str, secret: str | None, metadata: Metadata) -> tuple[dict[str, str], dict[str, str]]:
+def _make_client_credentials(
+    client_id: str, secret: str | None, metadata: Metadata
+) -> tuple[dict[str, str], dict[str, str]]:
     """Return the form fields and the headers that authenticate the cluster (RFC 6749, section 2.3.1)."""
     if secret is None:
         return {"client_id": client_id}, {}

@@ -7,9 +7,9 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.route_guards import find_serving, inherit_guards
-from api.specs.image_pins import Pins
-from consensus.apply.manual_changes import normalize
+from api.deploy_engine.route_guards import find_serving_route, inherit_guards
+from api.specs.image_pins import ResolvedDigests
+from consensus.apply.manual_changes import strip_cluster_filled_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in
 from consensus.model.image_pin import digests_by_image
@@ -27,12 +27,14 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     Manual changes to the `named` fields are dropped, because the user has just set those fields. The result uses the
     newest versions of its secrets and config files.
     """
-    present = normalize(live)
+    present = strip_cluster_filled_fields(live)
 
     def is_kept(path: Path, _: bool) -> bool:
         return not any(path[: i + 1] in named for i in range(len(path)))
 
-    merged: Any = apply_changes(normalize(rendered), normalize(applied), present, is_kept)
+    merged: Any = apply_changes(
+        strip_cluster_filled_fields(rendered), strip_cluster_filled_fields(applied), present, is_kept
+    )
     if isinstance(applied, AppSpec) and isinstance(live, AppSpec):
         merged = _keep_routed_ports(_keep_manual_guards(merged, applied, live), live)
     # Keep the running order of mounts and ports, because a different order would replace the containers.
@@ -46,16 +48,16 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     }
     if ordered.image == rendered.image and digest_in(rendered.image):
         ordered = replace(ordered, image_architectures=rendered.image_architectures)
-    return Pins(digests, []).pin_spec(ordered)
+    return ResolvedDigests(digests, []).pin_spec(ordered)
 
 
-def keep_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
+def keep_running_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
     """Return `spec` with the secret and config versions that `live` uses, except for the `renewed` ones."""
     running = {(table, mount.name): mount for table in FIELDS for mount in list_data_mounts(live, table)}
 
     def pin(table: str, mount: DataMount) -> DataMount:
         own = running.get((table, mount.name))
-        if own is None or own.is_fixed or mount.is_fixed or (table, mount.name) in renewed:
+        if own is None or own.has_fixed_version or mount.has_fixed_version or (table, mount.name) in renewed:
             return mount
         return replace(mount, version=own.version, pinned=own.pinned, skipped=own.skipped)
 
@@ -65,7 +67,9 @@ def keep_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -
 def _keep_manual_guards(spec: AppSpec, applied: AppSpec, live: AppSpec) -> AppSpec:
     """Copy manually added access guards to new routes that take over their requests, so that nothing is exposed."""
     manual = {route.key: route for route in live.routes if route not in applied.routes}
-    routes = [each if each in live.routes else inherit_guards(each, find_serving(manual, each)) for each in spec.routes]
+    routes = [
+        each if each in live.routes else inherit_guards(each, find_serving_route(manual, each)) for each in spec.routes
+    ]
     return replace(spec, routes=routes)
 
 

@@ -7,12 +7,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
 from api.deploy_engine.substitutions import decode_text, list_references_of, map_containers
 from consensus.model.app_spec import AppSpec
-from consensus.model.database_logins import refer_to_password
+from consensus.model.database_logins import format_password_reference
 from consensus.model.dependency import Dependency
 from consensus.model.job import JobSpec
 from consensus.model.stack_settings import StackSettings
@@ -25,7 +25,7 @@ def mount_passwords(wanted: DesiredObjects, settings: StackSettings) -> DesiredO
     Removed databases are included, because they keep their passwords, and a stored source whose files cannot be reread
     may still refer to them.
     """
-    mounts = list(map(mount_password, sorted({*settings.databases, *settings.retained_images})))
+    mounts = list(map(make_password_mount, sorted({*settings.databases, *settings.retained_images})))
 
     def convert(container: Any) -> Any:
         names = set(list_references_of(container)) - {mount.env for mount in (*container.secrets, *container.configs)}
@@ -44,29 +44,31 @@ def refuse_copied_passwords(wanted: DesiredObjects, settings: StackSettings) -> 
         Note(name, f"cannot contain the password of database {database}; pass it in a variable", refused=True)
         for name, content in {**wanted.secrets, **wanted.configs}.items()
         for database in settings.databases
-        if refer_to_password(database) in (decode_text(content).content or "")
+        if format_password_reference(database) in (decode_text(content).content or "")
     ]
     return replace(wanted, notes=(*wanted.notes, *refusals))
 
 
 def uses_password(spec: AppSpec | JobSpec, database: str) -> bool:
-    return any(mount.name == mount_password(database).name for mount in list_data_mounts(spec, "secrets"))
+    return any(mount.name == make_password_mount(database).name for mount in list_data_mounts(spec, "secrets"))
 
 
-def may_wait_for(spec: AppSpec | JobSpec, database: str) -> bool:
+def can_add_dependency(spec: AppSpec | JobSpec, database: str) -> bool:
     """Return whether the service can get a dependency on the database, and has none yet."""
     can_wait = isinstance(spec, AppSpec) or spec.schedule is not None
     return can_wait and all(each.app != database for each in spec.depends_on)
 
 
-def wait_for_databases(wanted: DesiredObjects, settings: StackSettings, absent: Collection[str]) -> DesiredObjects:
+def add_database_dependencies(
+    wanted: DesiredObjects, settings: StackSettings, absent: Collection[str]
+) -> DesiredObjects:
     """Make each service that uses a database's password start after that database, even if it lacks the URL."""
 
     def convert(spec: Any) -> Any:
         if spec.name in settings.databases:
             return spec
-        others = settings.databases.keys() - {*absent, *settings.list_connections(spec.name)}
-        names = sorted(name for name in others if uses_password(spec, name) and may_wait_for(spec, name))
+        others = settings.databases.keys() - {*absent, *settings.get_database_connections(spec.name)}
+        names = sorted(name for name in others if uses_password(spec, name) and can_add_dependency(spec, name))
         return (
             replace(spec, depends_on=[*spec.depends_on, *(Dependency(app=name) for name in names)]) if names else spec
         )

@@ -9,19 +9,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.desired_state import OWNER_LABELS, ComposeContent, DesiredObjects
 from api.deploy_engine.notes import Note
 from api.deploy_engine.render.extensions import extend_service
-from api.deploy_engine.render.passwords import may_wait_for
+from api.deploy_engine.render.passwords import can_add_dependency
 from api.deploy_engine.rollback_settings import list_volume_mounts
-from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
-from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
-from api.specs.image_pins import Pins
+from api.deploy_engine.route_guards import find_serving_route, format_route, inherit_guards, list_missing_guards
+from api.deploy_engine.substitutions import derive_secret_name, make_variable_mount, map_secret_references
+from api.specs.image_pins import ResolvedDigests
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
 from consensus.model.database_logins import make_url
-from consensus.model.database_variables import expand_names
+from consensus.model.database_variables import expand_variable_references
 from consensus.model.dependency import Dependency
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import repository
@@ -29,8 +29,8 @@ from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import REFERENCE
-from consensus.model.spec_merge import name_variable_mount
-from consensus.model.spec_patch import FieldValue, apply_patch, list_overridden, name_path
+from consensus.model.spec_merge import make_env_mount_key
+from consensus.model.spec_patch import FieldValue, apply_patch, format_dotted_path, list_overridden_paths
 from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
 from consensus.model.volume import Volume
@@ -54,13 +54,13 @@ class ServiceSpecs:
         self.notes: list[Note] = []
         self.unused: list[Note] = []
         self.references: set[str] = set()
-        """The secret references that `add_values` has taken from stack variables."""
+        """The secret references that `apply_value_settings` has taken from stack variables."""
         self._stack, self._wanted, self._settings = stack, wanted, settings
         self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
         self._removed_routes: list[HttpRoute] = []
-        self._owners = self._map_owners()
+        self._owners = self._map_sidecar_owners()
 
-    def _map_owners(self) -> dict[str, str]:
+    def _map_sidecar_owners(self) -> dict[str, str]:
         """Map each sidecar to its main service. A service that shares another's network is that service's sidecar."""
         return {side.name: name for name, spec in self.specs.items() for side in spec.sidecars}
 
@@ -101,7 +101,9 @@ class ServiceSpecs:
         }
         for name, each in sorted(self._settings.services.items()):
             if each.spec is not None:
-                self._add_service(name, Pins({} if each.database else digests, []).pin_spec(each.spec), labels)
+                self._add_service(
+                    name, ResolvedDigests({} if each.database else digests, []).pin_spec(each.spec), labels
+                )
 
     def _add_service(self, name: str, spec: AppSpec, labels: Mapping[str, str]) -> None:
         if isinstance(own := self.specs.get(name), AppSpec):
@@ -121,7 +123,7 @@ class ServiceSpecs:
                     name=volume, namespace=self._stack, labels={STACK_LABEL: self._stack}, created_at_s=0.0
                 )
 
-    def add_fields(self, *, is_whole: bool) -> None:
+    def apply_field_patches(self, *, is_whole: bool) -> None:
         """Apply the field patches.
 
         For a whole stack, also create the services that extend others, and warn about unused settings.
@@ -130,20 +132,20 @@ class ServiceSpecs:
         services = sorted(self._settings.services.items())
         for name, each in services:
             if each.patch and not each.extends and self.has_service(name):
-                self._patch(name, each.patch)
+                self._patch_service(name, each.patch)
         for name, each in services if is_whole else ():
             if each.extends in self.specs:
                 if name in self.specs:
                     self._warn_overridden(name, "the added service")
                 self.specs[name] = extend_service(name, self.specs[each.extends], each)
                 self._unsized |= set() if each.has_schedule else {name}
-                self._patch(name, each.patch)
+                self._patch_service(name, each.patch)
         mounts = (each for spec in self.specs.values() for each in spec.all_volumes if not each.per_replica)
         self._add_volumes(each.name for each in mounts if each.name not in mounted)
         if is_whole:
             self._warn_unused({name for _, name in self._wanted.spared})
 
-    def _patch(self, name: str, entries: Collection[FieldValue]) -> None:
+    def _patch_service(self, name: str, entries: Collection[FieldValue]) -> None:
         before = self._get(name)
         after, unused = apply_patch(before, entries)
         if name in self.specs:
@@ -152,14 +154,16 @@ class ServiceSpecs:
         if isinstance(before, AppSpec):
             self._removed_routes += (each for each in before.routes if each.key not in after.route_keys)
         self._put(name, after)
-        self._owners = self._map_owners()
+        self._owners = self._map_sidecar_owners()
         if not self._settings.get_service(name).is_added:
-            for path in list_overridden(before, entries):
-                self._warn_overridden(name, f"the setting of {name_path(path)}")
+            for path in list_overridden_paths(before, entries):
+                self._warn_overridden(name, f"the setting of {format_dotted_path(path)}")
         for path in unused:
-            self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
+            self.notes.append(
+                Note(name, f"the setting of {format_dotted_path(path)} is unused: the service has no such field")
+            )
 
-    def list_orphans(self) -> Iterator[Unapplied]:
+    def list_orphaned_settings(self) -> Iterator[Unapplied]:
         """Yield the settings that refer to a service that no longer exists: its extensions and its volume mounts.
 
         Yields nothing before the first deploy, when the services have yet to be created.
@@ -191,16 +195,16 @@ class ServiceSpecs:
         for name, spec in apps.items():
             routes, replaced = [], []
             for route in spec.routes:
-                guarded = inherit_guards(route, find_serving(orphans, route))
+                guarded = inherit_guards(route, find_serving_route(orphans, route))
                 replaced += [route] if route.key in active or guarded != route else []
                 routes += [] if route.key in active else [guarded]
             for route in saved.get(name, ()):
-                other = find_serving(given, route)
+                other = find_serving_route(given, route)
                 routes.append(inherit_guards(route, other))
                 if missing := list_missing_guards(route, other):
-                    self.notes.append(Note(name, f"{name_route(route)} keeps its guards: {', '.join(missing)}"))
+                    self.notes.append(Note(name, f"{format_route(route)} keeps its guards: {', '.join(missing)}"))
                 if given.get(route.key, routes[-1]) != routes[-1]:
-                    self._warn_overridden(name, f"the setting for {name_route(route)}")
+                    self._warn_overridden(name, f"the setting for {format_route(route)}")
             known = {port.container_port for port in spec.ports if port.protocol == "tcp"}
             ports = sorted({each.port for each in saved.get(name, ()) if isinstance(each.port, int)} - known)
             if ports and len(known) == 1:
@@ -213,60 +217,60 @@ class ServiceSpecs:
             self._record_overridden(name, routes=tuple(replaced), added_ports=tuple(ports))
         # Process shorter paths first, because longer ones inherit their guards.
         for route in sorted(orphans.values(), key=lambda each: len(each.path)):
-            self._keep_guarded(route)
+            self._keep_orphan_route_guards(route)
 
-    def _keep_guarded(self, orphan: HttpRoute) -> None:
+    def _keep_orphan_route_guards(self, orphan: HttpRoute) -> None:
         """Keep the access guards of a saved route whose service is gone.
 
         This applies if a route with a shorter path would now serve its requests.
         """
         owners = {route.key: name for name, spec in self.apps.items() for route in spec.routes}
-        serving = find_serving({route.key: route for spec in self.apps.values() for route in spec.routes}, orphan)
+        serving = find_serving_route({route.key: route for spec in self.apps.values() for route in spec.routes}, orphan)
         if serving is None or serving.redirect is not None or not (missing := list_missing_guards(serving, orphan)):
             return
         spec = self.apps[owners[serving.key]]
         narrowed = replace(serving, domain=orphan.domain, path=orphan.path, exact=orphan.exact)
-        guarded = inherit_guards(replace(narrowed, strip_path=False, strip_prefix=serving.stripped), orphan)
+        guarded = inherit_guards(replace(narrowed, strip_path=False, strip_prefix=serving.stripped_prefix), orphan)
         self.specs[spec.name] = replace(
             spec, routes=[*(each for each in spec.routes if each.key != orphan.key), guarded]
         )
-        self.notes.append(Note(spec.name, f"{name_route(orphan)} keeps its guards: {', '.join(missing)}"))
+        self.notes.append(Note(spec.name, f"{format_route(orphan)} keeps its guards: {', '.join(missing)}"))
 
     def list_unserved_domains(self) -> Iterator[Unapplied]:
         """Yield the domains in the settings that no service serves."""
         served = {route.key for spec in self.apps.values() for route in spec.routes}
         for name, each in self._settings.services.items():
             lost = (route for route in each.routes if route.key not in served)
-            yield from (Unapplied(kind="domain", service=name, name=name_route(route)) for route in lost)
+            yield from (Unapplied(kind="domain", service=name, name=format_route(route)) for route in lost)
 
-    def add_values(self, absent_databases: Collection[str]) -> None:
+    def apply_value_settings(self, absent_databases: Collection[str]) -> None:
         """Add the variables, resource limits, replica counts and the URLs of existing add-on databases."""
         for name in filter(self.has_service, sorted(self._settings.services)):
             self._add_variables(name)
             self._add_resources(name)
             self._add_replicas(name)
-        self._add_connections(absent_databases)
+        self._add_database_urls(absent_databases)
         for name in filter(self.has_service, self._settings.services):
-            self._repeat_removals(name)
+            self._reapply_patch_removals(name)
 
-    def _repeat_removals(self, name: str) -> None:
+    def _reapply_patch_removals(self, name: str) -> None:
         """Reapply a patch's removals to the values that rendering has added since. Routes are left to `add_routes`."""
         own = self._settings.services[name]
-        saved = {("secrets", name_variable_mount(key)) for key in own.variables}
+        saved = {("secrets", make_env_mount_key(key)) for key in own.variables}
         entries = (each for each in own.patch if each.path[1:] and each.path[0] != "routes" and each.path not in saved)
         if removals := [each for each in entries if each.value is None]:
             self._put(name, apply_patch(self._get(name), removals)[0])
 
     def _add_variables(self, name: str) -> None:
-        variables, container = self._settings.get_inherited(name).variables, self._get(name)
+        variables, container = self._settings.get_effective_settings(name).variables, self._get(name)
         variables = {
-            key: replace(each, value=self._expand(each.value)) if each.expands else each
+            key: replace(each, value=self._expand_stack_variables(each.value)) if each.expands else each
             for key, each in variables.items()
         }
         mounts = []
         for key, each in sorted(variables.items()):
             if each.is_secret and each.value:
-                secret = _name_setting(name, key)
+                secret = _name_setting_secret(name, key)
                 self._secrets[secret] = ComposeContent(content=each.value, labels={STACK_LABEL: self._stack})
                 mounts.append(DataMount(name=secret, env=key))
         env = {key: text for key, text in container.env.items() if key in variables}
@@ -282,19 +286,19 @@ class ServiceSpecs:
             plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
             self._set(name, without_variables(container, variables), env=plain, secrets=mounts)
 
-    def _expand(self, template: str) -> str:
-        text = expand_names(template, self._stack_variables)
+    def _expand_stack_variables(self, template: str) -> str:
+        text = expand_variable_references(template, self._stack_variables)
         self.references.update(REFERENCE.findall(text))
         return text
 
-    def _add_connections(self, absent: Collection[str]) -> None:
+    def _add_database_urls(self, absent: Collection[str]) -> None:
         for database, added in self._settings.databases.items():
-            for name in () if database in absent else sorted(self._find_clients(added)):
+            for name in () if database in absent else sorted(self._find_database_clients(added)):
                 connections = self.hidden.get(name, FileValues()).connections
-                if added.variable in self._settings.get_inherited(name).variables:
+                if added.variable in self._settings.get_effective_settings(name).variables:
                     self.notes.append(Note(name, f"the setting of {added.variable} overrides the URL of {database}"))
                 elif (own := self._settings.variables.get(added.variable)) is not None and own.overrides_database:
-                    env = {added.variable: self._expand(f"${added.variable}")}
+                    env = {added.variable: self._expand_stack_variables(f"${added.variable}")}
                     self._set(name, without_variables(self.specs[name], env), env=env, secrets=())
                 elif other := next((key for key, each in connections.items() if each.variable == added.variable), ""):
                     message = f"{added.variable} cannot be the URL of both {other} and {database}"
@@ -302,10 +306,10 @@ class ServiceSpecs:
                     self.notes.append(Note(name, f"{message}; {advice}", refused=True))
                 else:
                     self._record_overridden(
-                        name, connections={**connections, database: self._connect(name, database, added)}
+                        name, connections={**connections, database: self._connect_to_database(name, database, added)}
                     )
 
-    def _find_clients(self, added: AddedDatabase) -> set[str]:
+    def _find_database_clients(self, added: AddedDatabase) -> set[str]:
         """Return the services that are clients of a database.
 
         These are the services listed for the database (by default, all that are not database servers), the services
@@ -322,12 +326,12 @@ class ServiceSpecs:
                 unvisited += (each.app for each in self.specs[name].depends_on if each.condition == "completed")
         return found | {name for name in others if self._settings.get_service(name).extends in found}
 
-    def _connect(self, name: str, database: str, added: AddedDatabase) -> Connection:
-        spec, variable, password = self.specs[name], added.variable, mount_password(database)
+    def _connect_to_database(self, name: str, database: str, added: AddedDatabase) -> Connection:
+        spec, variable, password = self.specs[name], added.variable, make_password_mount(database)
         url = make_url(database, added.engine)
         connection = Connection(
             variable=variable,
-            adds_dependency=may_wait_for(spec, database),
+            adds_dependency=can_add_dependency(spec, database),
             text=None if spec.env.get(variable) == url else spec.env.get(variable),
             secrets=tuple(each for each in spec.secrets if each.env == variable),
             configs=tuple(each for each in spec.configs if each.env == variable),
@@ -345,7 +349,7 @@ class ServiceSpecs:
         return connection
 
     def _add_resources(self, name: str) -> None:
-        amounts, container = self._settings.get_inherited(name).resources, self._get(name)
+        amounts, container = self._settings.get_effective_settings(name).resources, self._get(name)
         given = {key: getattr(container.resources, key) for key in amounts}
         self._record_overridden(name, resources=given)
         own = self._settings.get_service(name).resources
@@ -418,23 +422,26 @@ def without_variables(container: Any, names: Collection[str]) -> Any:
 
 def map_generated_secrets(settings: StackSettings) -> dict[str, str]:
     """Return the values of the secrets that rendering may generate from `settings`, by secret name."""
-    secrets = {mount_variable(name).name: value for name, value in name_references(settings.secret_variables).items()}
+    secrets = {
+        make_variable_mount(name).name: value
+        for name, value in map_secret_references(settings.secret_variables).items()
+    }
     for service in settings.services:
         secrets |= {
-            _name_setting(service, key): each.value
-            for key, each in settings.get_inherited(service).variables.items()
+            _name_setting_secret(service, key): each.value
+            for key, each in settings.get_effective_settings(service).variables.items()
             if each.is_secret and each.value
         }
     return secrets
 
 
-def _name_setting(service: str, variable: str) -> str:
-    return name_secret("setting", f"{service}.{variable}")
+def _name_setting_secret(service: str, variable: str) -> str:
+    return derive_secret_name("setting", f"{service}.{variable}")
 
 
 def describe_settings(settings: ServiceSettings) -> Iterator[str]:
-    yield from (f"domain {name_route(route)}" for route in settings.routes)
+    yield from (f"domain {format_route(route)}" for route in settings.routes)
     yield from (f"variable {name}" for name in settings.variables)
     yield from settings.resources
     yield from ["replicas"] * (settings.replicas is not None)
-    yield from (name_path(each.path) for each in settings.patch)
+    yield from (format_dotted_path(each.path) for each in settings.patch)

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER, DesiredObjects
 from api.deploy_engine.notes import Note
-from api.deploy_engine.render.passwords import mount_passwords, refuse_copied_passwords, wait_for_databases
+from api.deploy_engine.render.passwords import add_database_dependencies, mount_passwords, refuse_copied_passwords
 from api.deploy_engine.render.settings import ServiceSpecs
-from api.deploy_engine.render.variables import Readings, apply_variables
-from api.deploy_engine.substitutions import bind_references, has_reference, list_used_references
+from api.deploy_engine.render.variables import ParsedStackFiles, apply_variables
+from api.deploy_engine.substitutions import has_reference, list_used_references, mount_referenced_secrets
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.database_variables import DATABASE_PREFIX
 from consensus.model.stack_rendering import StoredSource, Unapplied
@@ -91,7 +91,7 @@ def render(
     settings: StackSettings,
     secret_values: Mapping[str, str],
     *,
-    readings: Readings | None = None,
+    readings: ParsedStackFiles | None = None,
     absent_databases: Collection[str] = (),
 ) -> Rendered:
     """Render a stack's desired objects from its source and settings. Raises `TooLarge`.
@@ -102,22 +102,22 @@ def render(
             stack variable has changed.
         absent_databases: the add-on databases whose URL no service gets, because a partial deploy does not create them.
     """
-    base, derived, deferred = _interpolate(source, settings, readings)
+    base, derived, deferred = _apply_stack_variables(source, settings, readings)
     specs = ServiceSpecs(stack, base, settings)
     if source.labels is not None:
         specs.add_services(source.labels)
-    specs.add_fields(is_whole=source.labels is not None)
+    specs.apply_field_patches(is_whole=source.labels is not None)
     specs.add_routes()
     unused = tuple(specs.unused)
     objects = mount_passwords(refuse_copied_passwords(specs.finish(), settings), settings)
-    bound = bind_references(objects, secret_values, existing=source.bound, frozen=source.frozen)
+    bound = mount_referenced_secrets(objects, secret_values, existing=source.bound, frozen=source.frozen)
     specs = ServiceSpecs(stack, bound, specs.settings, keeps_hidden=True)
-    specs.add_values(absent_databases)
+    specs.apply_value_settings(absent_databases)
     named = {name: value for name, value in secret_values.items() if name in specs.references}
-    objects = bind_references(mount_passwords(specs.finish(), settings), named, frozen=source.frozen)
-    objects = wait_for_databases(objects, specs.settings, absent_databases)
+    objects = mount_referenced_secrets(mount_passwords(specs.finish(), settings), named, frozen=source.frozen)
+    objects = add_database_dependencies(objects, specs.settings, absent_databases)
     generated = objects.secrets.keys() - base.secrets.keys()
-    unapplied = [*specs.list_unserved_domains(), *specs.list_orphans()]
+    unapplied = [*specs.list_unserved_domains(), *specs.list_orphaned_settings()]
     unapplied += (Unapplied(kind="variable", name=name) for name in deferred)
     return Rendered(
         objects=objects,
@@ -130,8 +130,8 @@ def render(
     )
 
 
-def _interpolate(
-    source: Source, settings: StackSettings, readings: Readings | None
+def _apply_stack_variables(
+    source: Source, settings: StackSettings, readings: ParsedStackFiles | None
 ) -> tuple[DesiredObjects, set[str], dict[str, str]]:
     """Apply the current stack variables to the source. Return `base`, `derived` and `deferred` for `Rendered`."""
     old, new = source.variables, settings.file_variables
@@ -148,10 +148,10 @@ def _interpolate(
     )
     reason = f"the last deploy has read the files of {', '.join(conflicts)} differently than the cluster does"
     deferred = {**dict.fromkeys(changed if conflicts else (), reason), **readings.deferred}
-    return base, set(_list_derived(readings)), deferred
+    return base, set(_list_interpolated_contents(readings)), deferred
 
 
-def _list_derived(readings: Readings) -> Iterator[str]:
+def _list_interpolated_contents(readings: ParsedStackFiles) -> Iterator[str]:
     old, new = readings.original, readings.present
     for before, after in ((old.secrets, new.secrets), (old.configs, new.configs)):
         yield from (name for name, each in after.items() if each != before.get(name) or has_reference(each))

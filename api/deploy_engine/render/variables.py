@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.specs.image_pins import Pins, unpin
+from api.specs.image_pins import ResolvedDigests, strip_image_digests
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
@@ -25,7 +25,7 @@ T = TypeVar("T")
 W = TypeVar("W", AppSpec, JobSpec)
 
 
-class Readings(Struct, frozen=True, kw_only=True):
+class ParsedStackFiles(Struct, frozen=True, kw_only=True):
     """A stack's stored files, parsed once with the variables of their deploy and once with the current variables.
 
     Attributes:
@@ -43,7 +43,7 @@ class Readings(Struct, frozen=True, kw_only=True):
     services: frozenset[str] = frozenset()
 
 
-def apply_variables(base: DesiredObjects, readings: Readings) -> tuple[DesiredObjects, list[str]]:
+def apply_variables(base: DesiredObjects, readings: ParsedStackFiles) -> tuple[DesiredObjects, list[str]]:
     """Return `base` as if it had been interpolated with the current variables.
 
     Also return the names of the objects for which the result is unknown because of a merge conflict.
@@ -63,8 +63,14 @@ def apply_variables(base: DesiredObjects, readings: Readings) -> tuple[DesiredOb
         specs = {**own, **{name: after[name] for name in sorted(readings.services & after.keys() - {*own, *before})}}
         for name in own.keys() & before.keys() & after.keys():
             if before[name] != after[name]:
-                merged = apply_changes(unpin(own[name]), unpin(before[name]), unpin(after[name]), accepts, (name,))
-                specs[name] = Pins(digests_by_image(own[name]), []).pin_spec(merged)
+                merged = apply_changes(
+                    strip_image_digests(own[name]),
+                    strip_image_digests(before[name]),
+                    strip_image_digests(after[name]),
+                    accepts,
+                    (name,),
+                )
+                specs[name] = ResolvedDigests(digests_by_image(own[name]), []).pin_spec(merged)
         return specs
 
     merged = replace(

@@ -14,7 +14,7 @@ from api.deploy_engine.desired_state import convert_or_note
 from api.deploy_engine.notes import Note
 from api.formats.compose.model import ComposeDevice, ComposeService
 from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 
 _VENDORS = {"": None, "nvidia": NVIDIA, "amd": "amd.com"}
 """The CDI (Container Device Interface) vendor for each Docker device driver."""
@@ -30,15 +30,15 @@ class _DeviceRequest(Struct, frozen=True, forbid_unknown_fields=True):
     options: dict[str, Any] | list[str] = []
 
 
-def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[str, Any]:
+def translate_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[str, Any]:
     """Return the app fields `devices`, `gpus` and `gpu_vendor` for the service at `place` in the file."""
     fields: dict[str, Any] = {"devices": list(map(_format_device, service.devices))}
-    for where, given in _list_requests(place, service):
+    for where, given in _list_device_requests(place, service):
         request = convert_or_note(given, _DeviceRequest, where, notes)
         if request is None:
             continue
         try:
-            _add_request(fields, request)
+            _merge_device_request(fields, request)
         except ValueError as error:
             notes.append(Note(where, str(error), refused=True))
     named = [name for name in fields["devices"] if is_cdi_name(name) and not name.endswith(f"={ALL}")]
@@ -54,7 +54,7 @@ def _format_device(device: ComposeDevice) -> str:
     return device.source if device.target in (None, "", device.source) else f"{device.source}:{device.target}"
 
 
-def _list_requests(place: str, service: ComposeService) -> Iterator[tuple[str, Any]]:
+def _list_device_requests(place: str, service: ComposeService) -> Iterator[tuple[str, Any]]:
     if isinstance(service.gpus, list):
         yield from ((f"{place}.gpus[{i}]", each) for i, each in enumerate(service.gpus))
     else:
@@ -63,7 +63,7 @@ def _list_requests(place: str, service: ComposeService) -> Iterator[tuple[str, A
         yield f"{place}.deploy.resources.reservations.devices[{i}]", each
 
 
-def _add_request(fields: dict[str, Any], request: _DeviceRequest) -> None:
+def _merge_device_request(fields: dict[str, Any], request: _DeviceRequest) -> None:
     """Merge a device request into the app's `fields`. Raises ValueError if it is invalid or unsupported."""
     if request.options:
         raise ValueError("`options` are not supported")
@@ -83,17 +83,17 @@ def _add_request(fields: dict[str, Any], request: _DeviceRequest) -> None:
     vendor = _VENDORS[request.driver or "amd" * ("amd" in request.capabilities)] or implied
     if ids:
         fields["devices"] += (f"{vendor or NVIDIA}/gpu={each.strip()}" for text in ids for each in text.split(","))
-    elif count := _read_count(request.count):
+    elif count := _parse_gpu_count(request.count):
         vendors = {vendor, fields.get("gpu_vendor")} - {None}
         if fields.get("gpus", count) != count or len(vendors) > 1:
             raise ValueError("expected one `count` of one vendor's GPUs for the service")
         fields |= {"gpus": count, "gpu_vendor": next(iter(vendors), None)}
 
 
-def _read_count(count: int | str | None) -> int | str:
+def _parse_gpu_count(count: int | str | None) -> int | str:
     """Parse the `count` of a GPU request. A missing count means all GPUs. Raises ValueError if it is invalid."""
     if count in (None, ALL, -1, "-1"):
         return ALL
-    if not is_count(str(count)) or int(str(count)) > MAX_DEVICES:
+    if not is_unsigned_integer(str(count)) or int(str(count)) > MAX_DEVICES:
         raise ValueError(f"expected all or a number of GPUs, got {count!r}")
     return int(str(count))

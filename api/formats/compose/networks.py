@@ -30,12 +30,12 @@ class Networks:
             return {}
         keys = list(service.networks) or [_DEFAULT]
         internal = all(self._get_declared(key).internal for key in keys)
-        return {"networks": list(dict.fromkeys(map(self._make_name, keys))), "internal": internal}
+        return {"networks": list(dict.fromkeys(map(self._make_cluster_network_name, keys))), "internal": internal}
 
     def _get_declared(self, key: str) -> ComposeNetwork:
         return self._project.networks.get(key) or ComposeNetwork()
 
-    def _make_name(self, key: str) -> str:
+    def _make_cluster_network_name(self, key: str) -> str:
         """Return the cluster-wide name of a network.
 
         As in Docker, the name is prefixed with the stack's name, unless the network is external or the file sets an
@@ -49,14 +49,14 @@ class Networks:
         return f"{self._stack}_{key}"
 
 
-def check_isolation(state: State, apps: Iterable[WorkloadSpec]) -> Iterator[Note]:
+def warn_if_isolation_unenforced(state: State, apps: Iterable[WorkloadSpec]) -> Iterator[Note]:
     """Yield a warning if `apps` declare networks but the cluster cannot enforce network isolation."""
     chosen = [app for app in apps if app.internal or app.networks not in ([], [f"{app.namespace}_{_DEFAULT}"])]
     if chosen and not any(map(state.filters_packets, state.nodes)):
         yield Note("networks", "ignored: no node is in the overlay, so all containers reach each other")
 
 
-def check_drivers(project: ComposeProject) -> Iterator[Note]:
+def warn_about_network_options(project: ComposeProject) -> Iterator[Note]:
     for name, network in project.networks.items():
         if network is None or network.external:
             continue
@@ -70,7 +70,7 @@ def check_drivers(project: ComposeProject) -> Iterator[Note]:
             yield Note(f"networks.{name}.enable_ipv4", _SHARED_OVERLAY_WARNING)
 
 
-def check_addresses(name: str, service: ComposeService) -> Iterator[Note]:
+def warn_about_static_addresses(name: str, service: ComposeService) -> Iterator[Note]:
     for network, options in service.networks.items() if isinstance(service.networks, dict) else ():
         if options is None:
             continue

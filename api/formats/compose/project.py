@@ -10,30 +10,30 @@ from msgspec.structs import replace
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
 from api.deploy_engine.notes import Note
 from api.formats.compose.aliases import map_aliases
-from api.formats.compose.extensions.databases import add_databases, suggest_databases
+from api.formats.compose.extensions.databases import apply_database_settings, suggest_databases
 from api.formats.compose.extensions.durable_responses import add_durable_responses
 from api.formats.compose.extensions.image_updates import add_image_updates
 from api.formats.compose.extensions.progress_deadline import add_progress_deadlines
 from api.formats.compose.extensions.routes import RoutedApps, add_routes
-from api.formats.compose.extensions.schedules import drop_server_settings, make_jobs, read_schedules
+from api.formats.compose.extensions.schedules import drop_long_running_settings, make_scheduled_jobs, read_schedules
 from api.formats.compose.extensions.volume_settings import read_volume_policies
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
-from api.formats.compose.networks import Networks, check_addresses, check_drivers
+from api.formats.compose.networks import Networks, warn_about_network_options, warn_about_static_addresses
 from api.formats.compose.service import ServiceTranslator
 from api.formats.compose.shared_network import join_shared_networks
 from api.formats.compose.traefik.static_config import is_traefik
-from api.formats.compose.unsupported_keys import check_keys
+from api.formats.compose.unsupported_keys import check_unsupported_keys
 from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.expansion import Allowance, get_allowance, limit_document
+from consensus.model.expansion import Allowance, get_allowance, limit_document_expansion
 from consensus.model.volume import Volume
 
 _SUPPORTED_KEYS = frozenset(ComposeService.__struct_encode_fields__)
 _NFS_OPTION = "addr="
 
 
-@limit_document("shared names, routes and warnings")
+@limit_document_expansion("shared names, routes and warnings")
 def translate_project(
     project: ComposeProject, stack: str, *, proxy: str = "", has_route_rules: bool = True
 ) -> DesiredObjects:
@@ -42,7 +42,7 @@ def translate_project(
     Unsupported settings are reported in the result's `notes`. `proxy` names an app outside the stack that runs Traefik,
     if any. `has_route_rules` says whether the cluster's feature level supports route rules.
     """
-    notes = list(check_drivers(project))
+    notes = list(warn_about_network_options(project))
     apps: dict[str, AppSpec] = {}
     unsized, allowance = set(), Allowance("ranges of ports")
     shared = Allowance("`volumes_from` and external names")
@@ -71,13 +71,13 @@ def translate_project(
             unsized.add(valid.name)
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
     by_service = add_progress_deadlines(project, by_service, notes)
-    by_service = add_databases(project, add_image_updates(project, by_service, notes), notes)
+    by_service = apply_database_settings(project, add_image_updates(project, by_service, notes), notes)
     schedules = read_schedules(project, by_service, notes)
-    by_service |= {name: drop_server_settings(name, by_service[name], notes) for name in schedules}
+    by_service |= {name: drop_long_running_settings(name, by_service[name], notes) for name in schedules}
     routes = _route_services(project, stack, services, by_service, notes, proxy=proxy, has_route_rules=has_route_rules)
     by_service = add_durable_responses(project, routes.apps, notes)
     apps = join_shared_networks(services, {app.name: app for app in by_service.values()}, notes)
-    jobs, scheduled = make_jobs(services, apps, schedules, notes), set(map(str.lower, schedules))
+    jobs, scheduled = make_scheduled_jobs(services, apps, schedules, notes), set(map(str.lower, schedules))
     apps = {name: app for name, app in apps.items() if name not in scheduled}
     for name, app in apps.items():
         notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
@@ -91,15 +91,15 @@ def translate_project(
         jobs=jobs,
         pins_jobs=True,
         volumes=volumes,
-        secrets={**routes.secrets, **_translate_contents(project.secrets, "secrets", notes)},
-        configs=_translate_contents(project.configs, "configs", notes),
+        secrets={**routes.secrets, **_collect_secrets_or_configs(project.secrets, "secrets", notes)},
+        configs=_collect_secrets_or_configs(project.configs, "configs", notes),
         external=external,
         volume_policies=policies,
         unsized=frozenset(unsized),
         unnumbered_ports={
             name: ports
             for name, app in apps.items()
-            if (ports := [port for each in _list_services(app) for port in unnumbered.get(each, ())])
+            if (ports := [port for each in _list_app_services(app) for port in unnumbered.get(each, ())])
         },
         notes=tuple(notes),
         suggestions=tuple(suggest_databases(apps, volumes)),
@@ -136,7 +136,7 @@ def _route_services(
     return replace(routes, apps={name: app for name, app in routes.apps.items() if name not in unselected})
 
 
-def _list_services(app: AppSpec) -> list[str]:
+def _list_app_services(app: AppSpec) -> list[str]:
     """Return the compose services that make up `app`. Services that share its network are its sidecars."""
     return [app.name, *(side.name for side in app.sidecars)]
 
@@ -146,13 +146,13 @@ def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, Co
     services = {}
     for name, given in project.services.items():
         place = f"services.{name}"
-        notes += check_keys(place, given, _SUPPORTED_KEYS)
+        notes += check_unsupported_keys(place, given, _SUPPORTED_KEYS)
         if given.get("image"):
             known = {key: value for key, value in given.items() if key in _SUPPORTED_KEYS}
             service = convert_or_note(known, ComposeService, place, notes)
             if service is not None:
                 services[name] = _apply_external_names(service, project)
-                notes += check_addresses(name, service)
+                notes += warn_about_static_addresses(name, service)
         elif not given.get("build"):
             notes.append(Note(f"{place}.image", "required, but missing", refused=True))
     return services
@@ -219,7 +219,7 @@ def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, 
     return volume
 
 
-def _translate_contents(
+def _collect_secrets_or_configs(
     declared: Mapping[str, ComposeContent], kind: str, notes: list[Note]
 ) -> dict[str, ComposeContent]:
     contents = {}

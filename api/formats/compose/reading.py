@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.loader.build_secrets import drop_build_secrets
-from api.formats.compose.loader.built_images import name_image
+from api.formats.compose.loader.built_images import get_service_image_name
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import EXPANSION_CAUSES, Project, load
 from api.formats.compose.loader.local_files import embed_local_files
@@ -100,14 +100,14 @@ def _reuse_existing_secrets_and_images(
     """Return `project` with the stack's existing secrets and built images in place of missing sources."""
     secrets = {
         key: {"external": True}
-        if _is_missing(item, project, given) and key.lower() in present.get("secrets", ())
+        if _is_secret_source_missing(item, project, given) and key.lower() in present.get("secrets", ())
         else item
         for key, item in project.document.get("secrets", {}).items()
     }
     services, notes = dict(project.document["services"]), []
     running = dict(each.split("=", 1) for each in present.get("builds", ()))
     for key, service in services.items():
-        image, kept = name_image(project.name, key, service), running.get(key.lower())
+        image, kept = get_service_image_name(project.name, key, service), running.get(key.lower())
         # A clone runs an image named after its source stack, and after a rollback the name refers to a newer build.
         if kept is not None and (not service.get("image") or tagged(kept.partition("@")[0]) == tagged(image)):
             image = kept
@@ -118,7 +118,7 @@ def _reuse_existing_secrets_and_images(
     return replace(project, document=document, warnings=(*project.warnings, *notes))
 
 
-def _is_missing(item: Mapping[str, Any], project: Project, given: Collection[Path]) -> bool:
+def _is_secret_source_missing(item: Mapping[str, Any], project: Project, given: Collection[Path]) -> bool:
     if "file" in item:
         return Path(item["file"]) not in given
     return "environment" in item and item["environment"] not in project.variables
@@ -141,6 +141,6 @@ def _find_missing_files(
             looks_like_file = source.is_relative_to(folder) and "." in source.name.lstrip(".") and not source.exists()
             if mount["type"] != "bind" or not (source in project.beside or looks_like_file):
                 continue
-            place = None if source in project.beside else layout.find_place(source)
+            place = None if source in project.beside else layout.find_volume_location(source)
             if place is None or place.volume not in volumes:
                 yield f"services.{name}.volumes[{i}]"

@@ -14,14 +14,20 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.formats.compose.loader.canonical import convert_deferred
+from api.formats.compose.loader.canonical import convert_deferred_field
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
 from api.formats.compose.unsupported_keys import IGNORED_KEYS
 from consensus.model.app_spec import AppSpec
-from consensus.model.expansion import limit_document
+from consensus.model.expansion import limit_document_expansion
 from consensus.model.job import JobSpec
-from consensus.model.secret_references import EXPANSION_LIMIT_NAME, describe_exposure, fill, list_variables, mask
+from consensus.model.secret_references import (
+    EXPANSION_LIMIT_NAME,
+    describe_exposure,
+    fill_in_secret_values,
+    list_variables,
+    mask_secret_values,
+)
 from consensus.queries.apps.unresolved_references import Unresolved
 
 _UNSELECTED = "x-hivemind-unselected"
@@ -61,11 +67,14 @@ class FilledProject(Struct, frozen=True, kw_only=True):
 
         if not self.used:
             return wanted
-        notes = (*self.notes, *(replace(note, message=mask(note.message, self.used)) for note in wanted.notes))
+        notes = (
+            *self.notes,
+            *(replace(note, message=mask_secret_values(note.message, self.used)) for note in wanted.notes),
+        )
         return replace(wanted, apps=restore(wanted.apps), jobs=restore(wanted.jobs), notes=notes)
 
 
-@limit_document(EXPANSION_LIMIT_NAME)
+@limit_document_expansion(EXPANSION_LIMIT_NAME)
 def fill_secret_fields(
     compose: Mapping[str, Any], secret_values: Mapping[str, str], *, labels_make_routes: bool = True
 ) -> FilledProject:
@@ -88,7 +97,7 @@ def fill_secret_fields(
             unknown = (name for name in list_variables(text) if name not in secret_values)
             missing.extend(Unresolved(format_path(path), name, is_expandable=True) for name in unknown)
             return text
-        filled, label = fill(text, secret_values), _find_label(path)
+        filled, label = fill_in_secret_values(text, secret_values), _get_label_name_at(path)
         is_of_traefik = label.lower().startswith("traefik.")
         # Basic auth users are stored in a secret, so they are not exposed.
         is_shown = not is_of_traefik or (labels_make_routes and not label.lower().endswith(".basicauth.users"))
@@ -112,21 +121,23 @@ def fill_secret_fields(
         if not (isinstance(item, dict) and key in item):
             continue
         try:
-            item[key] = convert_deferred("services" if section in _SERVICES else str(section), name, key, item[key])
+            item[key] = convert_deferred_field(
+                "services" if section in _SERVICES else str(section), name, key, item[key]
+            )
         except ComposeError as error:
             place, _, message = str(error).partition(": ")
-            notes.append(Note(place, mask(message, used), refused=True))
+            notes.append(Note(place, mask_secret_values(message, used), refused=True))
             del item[key]
     return FilledProject(document=document, notes=list(dict.fromkeys(notes)), missing=missing, used=used, labels=labels)
 
 
-def map_shown_values(wanted: DesiredObjects, secret_values: Mapping[str, str]) -> dict[str, str]:
+def select_exposed_secrets(wanted: DesiredObjects, secret_values: Mapping[str, str]) -> dict[str, str]:
     """Return the entries of `secret_values` that are exposed as plaintext in the translated specs."""
     messages = {note.message for note in wanted.notes}
     return {name: value for name, value in secret_values.items() if describe_exposure(name) in messages}
 
 
-def _find_label(path: FieldPath) -> str:
+def _get_label_name_at(path: FieldPath) -> str:
     """Return the name of the service's label at `path`; "" for other fields."""
     match path:
         case (section, _, "labels", str(label)) | (section, _, "deploy", "labels", str(label)) if section in _SERVICES:
@@ -136,7 +147,7 @@ def _find_label(path: FieldPath) -> str:
 
 def _can_keep_reference(path: FieldPath) -> bool:
     """Return whether a field may keep a reference, because nodes expand it there or the field is ignored."""
-    if label := _find_label(path):
+    if label := _get_label_name_at(path):
         return not label.lower().startswith(("traefik.", "hivemind."))
     match path:
         case ("secrets" | "configs", _, "content") | ("name",):

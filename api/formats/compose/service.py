@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.formats.compose.devices import map_devices
+from api.formats.compose.devices import translate_devices
 from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
@@ -18,7 +18,7 @@ from consensus.model.expansion import Allowance
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
 from consensus.model.published_port import ALL_IPV4
-from consensus.model.quantity import is_count, memory_bytes
+from consensus.model.quantity import is_unsigned_integer, memory_bytes
 from consensus.model.resources import Resources
 from consensus.model.restart import RestartPolicy
 from consensus.model.strategy import RollingUpdate
@@ -37,7 +37,7 @@ _RESTART_CONDITIONS = {
     "none": "no",
     "no": "no",
 }
-_PULL = {"if_not_present": "missing", "missing": "missing", "always": "always", "never": "never"}
+_PULL_POLICIES = {"if_not_present": "missing", "missing": "missing", "always": "always", "never": "never"}
 _CONSTRAINT = re.compile(r"node\.([\w.]+?)(?:\.([\w./-]+))?\s*(==|!=)\s*(\S+)")
 _MAX_PORT = 65535
 
@@ -92,24 +92,24 @@ class ServiceTranslator:
             "env": {name: value for name, value in service.environment.items() if value is not None},
             "labels": {name: value or "" for name, value in {**service.labels, **deploy.labels}.items()},
             "resources": self._map_resources(),
-            "restart": self._restart(),
+            "restart": self._map_restart_policy(),
             "ports": list(self._map_ports()),
             "endpoint_mode": self._map_endpoint_mode(),
-            "depends_on": list(self._depends_on()),
+            "depends_on": list(self._map_dependencies()),
             "health_check": self._map_health_check(),
-            "update_strategy": self._update_strategy(deploy),
+            "update_strategy": self._map_update_strategy(deploy),
             "node_affinity": ", ".join(self._map_affinity()) or None,
             "spread": self._map_spread(),
             "ulimits": {
                 name: limit if isinstance(limit, int) else Ulimit(limit.soft, limit.hard)
                 for name, limit in service.ulimits.items()
             },
-            **map_devices(f"services.{self._name}", service, self.notes),
+            **translate_devices(f"services.{self._name}", service, self.notes),
             "sysctls": {name: value or "" for name, value in service.sysctls.items()},
             "extra_hosts": dict(self._map_extra_hosts()),
             "logging": self._map_logging(),
-            "post_start": self._map_action("post_start"),
-            "pre_stop": self._map_action("pre_stop"),
+            "post_start": self._map_lifecycle_hook("post_start"),
+            "pre_stop": self._map_lifecycle_hook("pre_stop"),
             **self._map_namespaces(),
             **self._map_mounts(),
         }
@@ -136,7 +136,7 @@ class ServiceTranslator:
         if deploy.resources.limits.pids:
             fields["pids_limit"] = deploy.resources.limits.pids
         if service.pull_policy is not None:
-            fields["pull_policy"] = _PULL.get(service.pull_policy, "always")
+            fields["pull_policy"] = _PULL_POLICIES.get(service.pull_policy, "always")
         return AppSpec(**fields)
 
     def _warn_about_ignored_keys(self, deploy: ComposeDeploy) -> None:
@@ -160,12 +160,12 @@ class ServiceTranslator:
             memory_limit=memory_limit or None,
         )
 
-    def _restart(self) -> RestartPolicy:
+    def _map_restart_policy(self) -> RestartPolicy:
         policy = self._service.deploy.restart_policy
         if policy is not None:
             return self._map_swarm_restart(policy)
         name, _, attempts = (self._service.restart or "no").partition(":")
-        if name not in ("no", "always", "unless-stopped", "on-failure") or not is_count(attempts or "1"):
+        if name not in ("no", "always", "unless-stopped", "on-failure") or not is_unsigned_integer(attempts or "1"):
             self._add_note("restart", f"expected no, always, unless-stopped or on-failure, got {name!r}", refused=True)
             return RestartPolicy()
         return RestartPolicy(
@@ -245,7 +245,7 @@ class ServiceTranslator:
                 if (number, protocol or "tcp") not in seen:
                     yield Port(container_port=number, protocol=protocol or "tcp")
 
-    def _depends_on(self) -> Iterator[Dependency]:
+    def _map_dependencies(self) -> Iterator[Dependency]:
         # docker compose adds a dependency with `restart` for each link and shared network. In Hivemind, links are only
         # aliases, and services that share a network already restart together.
         shared = (self._service.network_mode or "").removeprefix("service:")
@@ -281,7 +281,7 @@ class ServiceTranslator:
             **{"timeout": "30s", **{name: value for name, value in given.items() if value is not None}},
         )
 
-    def _update_strategy(self, deploy: ComposeDeploy) -> RollingUpdate | None:
+    def _map_update_strategy(self, deploy: ComposeDeploy) -> RollingUpdate | None:
         update = deploy.update_config
         if update is None:
             return None
@@ -349,7 +349,7 @@ class ServiceTranslator:
             given |= {} if files is None else {"max_files": files}
         return LogRotation(**given)
 
-    def _map_action(self, name: str) -> LifecycleAction | None:
+    def _map_lifecycle_hook(self, name: str) -> LifecycleAction | None:
         hooks = getattr(self._service, name)
         if len(hooks) > 1:
             self._add_note(name, "expected one command", refused=True)
@@ -419,8 +419,12 @@ class ServiceTranslator:
             "scratch": scratch,
             "anonymous_volumes": anonymous,
             "data_directories": service.data_directories,
-            "secrets": [self._map_data_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)],
-            "configs": [self._map_data_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)],
+            "secrets": [
+                self._map_secret_or_config_mount(f"secrets[{i}]", mount) for i, mount in enumerate(service.secrets)
+            ],
+            "configs": [
+                self._map_secret_or_config_mount(f"configs[{i}]", mount) for i, mount in enumerate(service.configs)
+            ],
         }
 
     def _map_tmpfs(self, key: str, text: str) -> ScratchMount:
@@ -434,7 +438,7 @@ class ServiceTranslator:
             self._add_note(key, f"the option {option!r} is ignored")
         return ScratchMount(**fields)
 
-    def _map_data_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
+    def _map_secret_or_config_mount(self, key: str, mount: ComposeFileMount) -> DataMount:
         name = mount.source.lower()
         given: Mapping[str, Any] = {
             "target": mount.target or (None if name == mount.source else mount.source),

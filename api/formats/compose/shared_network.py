@@ -24,7 +24,7 @@ def join_shared_networks(
     Containers start in dependency order. The last one is the main container and gives the app its name. The others
     become its sidecars, and their names become aliases. Problems are appended to `notes`.
     """
-    owners = _map_owners(services, notes)
+    owners = _map_network_owners(services, notes)
     groups: dict[str, list[str]] = {}
     for name in apps:
         if name in owners:
@@ -45,7 +45,7 @@ def join_shared_networks(
     }
 
 
-def _map_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
+def _map_network_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
     """Map each service that joins another's network namespace to the service that owns it, by lower-case name."""
     containers = {service.container_name: name for name, service in services.items() if service.container_name}
     given: dict[str, str] = {}
@@ -99,7 +99,7 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
         without_copy="wait" if any(app.without_copy == "wait" for app in members.values()) else "continue",
         labels={name: value for app in members.values() for name, value in app.labels.items()},
         ports=[port for app in members.values() for port in app.ports],
-        routes=[replace(route, port=app.port_of(route)) for app in members.values() for route in app.routes],
+        routes=[replace(route, port=app.find_route_port(route)) for app in members.values() for route in app.routes],
         aliases=list(dict.fromkeys([*others, *(alias for app in members.values() for alias in app.aliases)])),
         depends_on=list(
             {each.app: each for app in members.values() for each in app.depends_on if each.app not in members}.values()

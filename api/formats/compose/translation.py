@@ -25,15 +25,15 @@ from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
-from consensus.queries.apps.unresolved_references import advise_for_files, describe
+from consensus.queries.apps.unresolved_references import advise_for_files, describe_unresolved
 from consensus.store.state import State
-from consensus.store.tables import list_keys, list_labelled
+from consensus.store.tables import list_keys, list_rows_by_label
 
 
 def _find_cluster_traefik(state: State, stack: str) -> str:
     """Return the name of the app outside `stack` that runs Traefik on port 80 or 443, or "" if there is none."""
     for port in (80, 443):
-        owner = state.find_publisher(PublishedPort(port, "tcp"))
+        owner = state.find_app_publishing_port(PublishedPort(port, "tcp"))
         spec = None if owner is None else state.apps[owner].spec
         if spec is not None and spec.namespace != stack and runs_traefik(spec.image):
             return spec.name
@@ -49,14 +49,16 @@ def translate_stack(
     """
     proxy = _find_cluster_traefik(state, stack)
     filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
-    wanted = filled.hide_values(_translate_filled(state, filled.document, stack, proxy))
+    wanted = filled.hide_values(_translate_substituted_project(state, filled.document, stack, proxy))
     # A refusal would only say that the reference is not a valid number, port or name. Builds run later, but would fail.
     if filled.missing and (wanted.refusals or any(".build." in each.place for each in filled.missing)):
-        raise UnresolvedReference(f"{describe(filled.missing)}. {advise_for_files(state, stack, filled.missing)}")
+        raise UnresolvedReference(
+            f"{describe_unresolved(filled.missing)}. {advise_for_files(state, stack, filled.missing)}"
+        )
     return wanted
 
 
-def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> DesiredObjects:
+def _translate_substituted_project(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> DesiredObjects:
     try:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:
@@ -68,11 +70,14 @@ def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, prox
     notes += check_schedule_feature_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(
-        wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive, project=_map_mounts(project, wanted)
+        wanted,
+        notes=(*wanted.notes, *notes),
+        spared=wanted.spared | inactive,
+        project=_map_writable_mount_paths(project, wanted),
     )
 
 
-def _map_mounts(project: ComposeProject, wanted: DesiredObjects) -> MountPaths:
+def _map_writable_mount_paths(project: ComposeProject, wanted: DesiredObjects) -> MountPaths:
     sent = project.inactive_mounts
     paths = {name.lower(): frozenset(sent[name]) if name in sent else None for name in project.inactive}
     for spec in wanted.workloads:
@@ -91,17 +96,17 @@ def list_existing_objects(state: State, stack: str) -> dict[str, set[str]]:
         "volumes": set(map(short, volumes)),
         "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
         "images": {row.name for row in images if row.digest},
-        "builds": set(_list_builds(state, stack)),
+        "builds": set(_list_built_service_images(state, stack)),
     }
 
 
-def _list_builds(state: State, stack: str) -> Iterator[str]:
+def _list_built_service_images(state: State, stack: str) -> Iterator[str]:
     """Yield ``SERVICE=IMAGE`` for each image that exists only in the cluster's registry.
 
     The image includes its digest if its tag now points to another image.
     """
     for table in ("apps", "jobs"):
-        for row in list_labelled(state, table, stack, LABEL, stack):
+        for row in list_rows_by_label(state, table, stack, LABEL, stack):
             spec = find_target_spec(state, row) if table == "apps" else row.spec
             if (version := state.find_held_image(spec.pinned_image, stack)) is not None:
                 named = state.find_held_image(spec.image, stack)

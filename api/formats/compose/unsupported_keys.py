@@ -56,7 +56,7 @@ def _check_build_key(place: str, image: str | None) -> Note:
     return Note(f"{place}.build", f"expected `image` beside it, the name of the finished image; {build}", refused=True)
 
 
-def check_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
+def check_unsupported_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
     """Return a warning or refusal for each key of `service` that is not in `known`.
 
     Extension (`x-`) keys and empty values are skipped.

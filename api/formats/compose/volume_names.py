@@ -17,10 +17,10 @@ from api.formats.compose.model import ComposeProject, ComposeVolume
 from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 
 def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tuple[ComposeProject, list[Note]]:
@@ -36,20 +36,20 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
         name, own = str(declared.name), key.lower()
         if name not in labelled:
             found = _find_existing_volume(state, stack, name, own)
-            renamed = _list_renamed(state, project, stack, key) if own_volumes[key].name else iter(())
+            renamed = _list_rename_candidates(state, project, stack, key) if own_volumes[key].name else iter(())
             if found is None and (found := next(renamed, None)):
                 text = f"is volume {found}, which its services have mounted there until now"
                 notes.append(Note(f"volumes.{key}", text))
             is_taken = _find_volume(state, stack, own) is not None or own in labelled.values()
             labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
-            if found is None and (mounted := next(_list_mounted(state, project, stack, key), None)):
+            if found is None and (mounted := next(_list_volumes_at_same_path(state, project, stack, key), None)):
                 service, old = mounted
                 text = f"is the new, empty volume {labelled[name]}; volume {old}, which {service} has there now, stays"
                 notes.append(Note(f"volumes.{key}", text))
         keys[key] = labelled[name]
     volumes = {key: each for key, each in project.volumes.items() if key not in keys}
     for key, declared in named.items():
-        if keys[key] in map(str.lower, project.volumes.keys() - keys.keys()) and not _is_alias(
+        if keys[key] in map(str.lower, project.volumes.keys() - keys.keys()) and not _has_default_compose_name(
             declared, keys[key], stack
         ):
             message = f"is volume {keys[key]}, and another volume of the file has that key: give that one another key"
@@ -59,13 +59,13 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
     return replace(project, volumes=volumes, services=services), notes
 
 
-def _is_alias(declared: ComposeVolume, key: str, stack: str) -> bool:
+def _has_default_compose_name(declared: ComposeVolume, key: str, stack: str) -> bool:
     """Return whether `name:` equals docker compose's default name for the volume `key`."""
     return str(declared.name).lower() == f"{stack}_{key}"
 
 
 def _find_volume(state: State, stack: str, name: str) -> Volume | None:
-    return state.volumes.get(find_key(map_namespaces(state, "volumes"), stack, name) or "")
+    return state.volumes.get(find_key(make_namespace_lookup(state, "volumes"), stack, name) or "")
 
 
 def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str | None:
@@ -73,7 +73,7 @@ def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str 
 
     A cloned volume inherits its original's label, which is ignored.
     """
-    labelled: list[Volume] = list_labelled(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
+    labelled: list[Volume] = list_rows_by_label(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
     for volume in labelled:
         if volume.cloned_from is None:
             return short(volume.name)
@@ -85,30 +85,36 @@ def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str 
     return None
 
 
-def _list_renamed(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:
+def _list_rename_candidates(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:
     """Yield the volumes whose key may have been renamed to `key`.
 
     These are unlabelled volumes that the file no longer declares, and that apps currently mount where the file mounts
     `key`.
     """
     declared = set(map(str.lower, project.volumes))
-    for _, name in _list_mounted(state, project, stack, key):
+    for _, name in _list_volumes_at_same_path(state, project, stack, key):
         volume = _find_volume(state, stack, name)
         labels = {} if volume is None or volume.cloned_from is not None else volume.labels
         if name not in declared and COMPOSE_NAME_LABEL not in labels and labels.get(LABEL) == stack:
             yield name
 
 
-def _list_mounted(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[tuple[str, str]]:
+def _list_volumes_at_same_path(
+    state: State, project: ComposeProject, stack: str, key: str
+) -> Iterator[tuple[str, str]]:
     """Yield (service, volume) for each volume that an app currently mounts where the file mounts `key`."""
     for service_name, service in project.services.items():
-        paths = {str(mount.get("target")).rstrip("/") for mount in _list_mounts(service) if mount["source"] == key}
-        app = state.apps.get(find_key(map_namespaces(state, "apps"), stack, service_name.lower()) or "")
+        paths = {
+            str(mount.get("target")).rstrip("/")
+            for mount in _list_named_volume_mounts(service)
+            if mount["source"] == key
+        }
+        app = state.apps.get(find_key(make_namespace_lookup(state, "apps"), stack, service_name.lower()) or "")
         mounts = () if app is None else app.spec.volumes
         yield from ((service_name, short(each.name)) for each in mounts if each.mount_path.rstrip("/") in paths)
 
 
-def _list_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
+def _list_named_volume_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return a service's mounts of named volumes. Malformed mounts are skipped here and rejected later."""
     mounts = service.get("volumes")
     dicts = (each for each in (mounts if isinstance(mounts, list) else ()) if isinstance(each, dict))
@@ -117,6 +123,8 @@ def _list_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def _rename_mounts(service: dict[str, Any], keys: Mapping[str, str]) -> dict[str, Any]:
     renamed = {
-        id(each): {**each, "source": keys[each["source"]]} for each in _list_mounts(service) if each["source"] in keys
+        id(each): {**each, "source": keys[each["source"]]}
+        for each in _list_named_volume_mounts(service)
+        if each["source"] in keys
     }
     return {**service, "volumes": [renamed.get(id(each), each) for each in service["volumes"]]} if renamed else service

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
 """Common HTTP ports, in order of preference."""
-_OTHER_PROTOCOLS = frozenset({22, 25, 53, 443, 465, 587, 1433, 1883, 3306, 5432, 5672, 6379, 9229, 11211, 27017})
+_NON_HTTP_PORTS = frozenset({22, 25, 53, 443, 465, 587, 1433, 1883, 3306, 5432, 5672, 6379, 9229, 11211, 27017})
 
 
 class WebPort(Struct, frozen=True):
@@ -24,9 +24,11 @@ def list_web_ports(document: Mapping[str, Any]) -> list[WebPort]:
     services = document["services"]
     if any(map(_has_routes, services.values())):
         return []
-    found = dict.fromkeys(WebPort(name.lower(), port) for name, each in services.items() for port in _list_ports(each))
+    found = dict.fromkeys(
+        WebPort(name.lower(), port) for name, each in services.items() for port in _list_container_tcp_ports(each)
+    )
     ranks = {port: rank for rank, port in enumerate(HTTP_PORTS)}
-    ports = (each for each in found if each.port not in _OTHER_PROTOCOLS)
+    ports = (each for each in found if each.port not in _NON_HTTP_PORTS)
     return sorted(ports, key=lambda each: (each.service != "web", ranks.get(each.port, len(ranks))))[:20]
 
 
@@ -36,7 +38,7 @@ def _has_routes(service: Mapping[str, Any]) -> bool:
     return has_labels or (isinstance(own, dict) and bool(own.get("routes")))
 
 
-def _list_ports(service: Mapping[str, Any]) -> Iterator[int]:
+def _list_container_tcp_ports(service: Mapping[str, Any]) -> Iterator[int]:
     published = (each.get("target") for each in service.get("ports") or () if each.get("protocol", "tcp") == "tcp")
     for text in (str(each).removesuffix("/tcp") for each in (*published, *(service.get("expose") or ()))):
         if text.isascii() and text.isdecimal() and len(text) <= 5:

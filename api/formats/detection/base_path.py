@@ -34,7 +34,7 @@ class BasePath(Struct, frozen=True, kw_only=True):
         return " ".join(filter(None, (self.assignment, manager, "run", script, separator, self.flags)))
 
 
-def plan_base_path(builder: str, configuration: str, package: Package, inputs: DetectionInputs) -> BasePath:
+def plan_base_path_override(builder: str, configuration: str, package: Package, inputs: DetectionInputs) -> BasePath:
     """Return the override and the warnings for a site's configured base path.
 
     A base path that is evidently for GitHub Pages is overridden where possible. Any other gets only a warning, because

@@ -12,7 +12,7 @@ from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.generation import generate_project, is_application
 from consensus.model.build_settings import BuildSettings
 
-_CODE = (".js", ".mjs", ".cjs", ".ts", ".py", ".html", "package.json")
+_CODE_SUFFIXES = (".js", ".mjs", ".cjs", ".ts", ".py", ".html", "package.json")
 _MAIN_FILES = {"node": ("package.json",), "python": ("requirements.txt", "pyproject.toml", "Pipfile", "manage.py")}
 _DEVELOPMENT_SERVER = re.compile(
     r"\b(?:manage\.py runserver|nodemon|(?:(?:npm|pnpm|yarn|bun)(?: run)?|next|nuxt|nuxi|astro|vite|fastapi) dev)\b"
@@ -57,15 +57,17 @@ def find_unused_application(folder: Folder, document: Mapping[str, Any]) -> str:
     `document` is a loaded compose project, with absolute paths.
     """
     try:
-        if not is_application(folder) or any(_has_application(folder, path) for path in _list_paths(document)):
+        if not is_application(folder) or any(
+            _contains_application_code(folder, path) for path in _list_build_and_mount_paths(document)
+        ):
             return ""
     except OSError:
         # A service mounts a folder that we may not read, which could hold the application.
         return ""
-    return find_application(folder)
+    return summarize_application(folder)
 
 
-def find_application(folder: Folder) -> str:
+def summarize_application(folder: Folder) -> str:
     """Return a summary of the application in `folder`, or "" if no way to build it is detected."""
     try:
         recipe = generate_project(folder, BuildSettings()).recipe
@@ -75,13 +77,13 @@ def find_application(folder: Folder) -> str:
     return f"{name}: {recipe.summary}" if name else recipe.summary
 
 
-def describe_unused(application: str, chosen: str, remedy: str) -> list[str]:
+def warn_of_unused_application(application: str, chosen: str, remedy: str) -> list[str]:
     """Return a warning that deploying `chosen` omits `application`, suggesting `remedy`, or [] if it is empty."""
     problem = f"this deploys {chosen}, and nothing builds the application in the same folder ({application})"
     return [f"{problem}; {remedy} deploys it instead"] if application else []
 
 
-def _list_paths(document: Mapping[str, Any]) -> Iterator[Path]:
+def _list_build_and_mount_paths(document: Mapping[str, Any]) -> Iterator[Path]:
     for service in document["services"].values():
         if build := service.get("build"):
             yield Path(build.get("context", "."))
@@ -91,10 +93,10 @@ def _list_paths(document: Mapping[str, Any]) -> Iterator[Path]:
                 yield Path(mount["source"])
 
 
-def _has_application(folder: Folder, path: Path) -> bool:
+def _contains_application_code(folder: Folder, path: Path) -> bool:
     top, path = Path(os.path.realpath(folder.path)), Path(os.path.realpath(folder.path / path))
     if top.is_relative_to(path):
         return True
     if not path.is_relative_to(top):
         return False
-    return any(name.endswith(_CODE) for name in (Folder(path).walk(2) if path.is_dir() else [path.name]))
+    return any(name.endswith(_CODE_SUFFIXES) for name in (Folder(path).walk(2) if path.is_dir() else [path.name]))

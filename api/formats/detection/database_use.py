@@ -12,7 +12,9 @@ from consensus.model.missing_database import URL_ENGINES
 _SOURCES = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".prisma", ".rb", ".go", ".rs", ".php", ".exs", "bin/www")
 """The ends of file names. Express's generator starts its server in `bin/www`."""
 _MAX_FILES = 300
-_READ = re.compile(rf"(?i:env\w{{0,30}})(?:\.\w+|::var)?(?:\.|[(\[]\s*[\"'])({'|'.join(URL_ENGINES)})\b")
+_DATABASE_VARIABLE_READ = re.compile(
+    rf"(?i:env\w{{0,30}})(?:\.\w+|::var)?(?:\.|[(\[]\s*[\"'])({'|'.join(URL_ENGINES)})\b"
+)
 _READ_BY_LIBRARY = re.compile(r"\bdj_database_url\.config\(|\benv\.db(?:_url)?\((?![\"'])")
 """These Django helpers read DATABASE_URL without naming it."""
 
@@ -27,6 +29,9 @@ def find_database_variables(folder: Folder) -> dict[str, str]:
         for name in islice((name for name in folder.walk(3) if name.endswith(_SOURCES)), _MAX_FILES):
             with suppress(DetectionError, OSError):
                 source = folder.read_source(name)
-                for variable in (*_READ.findall(source), *["DATABASE_URL"] * bool(_READ_BY_LIBRARY.search(source))):
+                for variable in (
+                    *_DATABASE_VARIABLE_READ.findall(source),
+                    *["DATABASE_URL"] * bool(_READ_BY_LIBRARY.search(source)),
+                ):
                     found.setdefault(variable, name)
     return found

@@ -24,10 +24,10 @@ _SECRET_ID = re.compile(r"[=,]id=(\w+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
 
-def describe_dockerfile(folder: Folder, name: str, inputs: DetectionInputs) -> Recipe:
+def make_dockerfile_recipe(folder: Folder, name: str, inputs: DetectionInputs) -> Recipe:
     """Return a build recipe with the port and arguments of the existing Dockerfile `name`. Raises DetectionError."""
     instructions = list(list_instructions(folder.read_source(name)))
-    base, final = _trace_last_stage(instructions)
+    base, final = _resolve_last_stage(instructions)
     declared = [word.partition("=") for key, rest in instructions if key == "ARG" for word in rest.split()]
     known = {argument: default.strip("\"'")[:_MAX_VALUE_CHARS] for argument, _, default in declared if default}
     exposed: list[int] = []
@@ -81,7 +81,7 @@ def _warn_about_entrypoint(folder: Folder, instructions: list[tuple[str, str]], 
     return [warning] if names else []
 
 
-def _trace_last_stage(instructions: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:
+def _resolve_last_stage(instructions: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:
     """Return the last stage's base image and its instructions, preceded by those of the stages that it extends."""
     stages: list[tuple[str, str, list[tuple[str, str]]]] = []
     for key, rest in instructions:

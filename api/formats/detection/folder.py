@@ -25,7 +25,7 @@ _MAX_FILE_BYTES = 32 * 1024**2
 _MAX_FOLDERS = 2000
 _MAX_SOURCE_CHARS = 200_000
 _MAX_SOURCE_BYTES = 4 * _MAX_SOURCE_CHARS
-_SKIPPED = frozenset({"node_modules", "venv", "env", "__pycache__", "site-packages", "tests", "test"})
+_SKIPPED_FOLDERS = frozenset({"node_modules", "venv", "env", "__pycache__", "site-packages", "tests", "test"})
 
 
 class DetectionError(Exception):
@@ -45,7 +45,7 @@ class Folder:
         # Do not follow links, so that the result reveals nothing about files outside the checkout.
         return os.path.lexists(self.path / name)
 
-    def is_inside(self, name: str) -> bool:
+    def exists_inside_folder(self, name: str) -> bool:
         """Return whether `name` exists, and is in the folder when all links are followed."""
         return self.has(name) and Path(os.path.realpath(self.path / name)).is_relative_to(os.path.realpath(self.path))
 
@@ -77,7 +77,7 @@ class Folder:
                 folders = [each.name for each in entries if each.is_dir(follow_symlinks=False)]
                 yield [prefix + each.name for each in entries if each.is_file(follow_symlinks=False)]
                 if prefix.count("/") < depth:
-                    wanted = (name for name in folders if name[0] != "." and name not in _SKIPPED)
+                    wanted = (name for name in folders if name[0] != "." and name not in _SKIPPED_FOLDERS)
                     waiting += [f"{prefix}{name}/" for name in wanted if os.access(self.path / prefix / name, os.R_OK)]
 
         return (name for names in islice(visit(), _MAX_FOLDERS) for name in names)
@@ -93,7 +93,7 @@ class Folder:
         """Return the beginning of a file for text searches, tolerating any encoding; "" if the file is missing."""
         path = self.path / name
         # `read` returns whole files, and decides whether a link may lead out of the folder.
-        if self.is_inside(name) and os.path.isfile(path) and path.stat().st_size > _MAX_SOURCE_BYTES:
+        if self.exists_inside_folder(name) and os.path.isfile(path) and path.stat().st_size > _MAX_SOURCE_BYTES:
             with path.open("rb") as file:
                 data = file.read(_MAX_SOURCE_BYTES)
         else:

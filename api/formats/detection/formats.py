@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import find_files_in, read_project_variables
+from api.formats.compose.loader.loading import find_compose_files, read_project_variables
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.generation import is_application
 from api.formats.text_files import MANIFEST_ENDINGS
@@ -42,10 +42,10 @@ def has_format(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> bool
     """Return whether `files`, or else the folder, can be deployed as `kind`. Raises DetectionError and OSError."""
     if kind == "dockerfile":
         return not files and is_application(folder)
-    return bool(find_entry_file(folder, kind, files))
+    return bool(find_format_marker_file(folder, kind, files))
 
 
-def find_entry_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> str:
+def find_format_marker_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> str:
     """Return the name of the file that indicates `kind`; "" if there is none. Raises DetectionError and OSError."""
     match kind:
         case "dockerfile":
@@ -56,7 +56,7 @@ def find_entry_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) ->
             is_compose = files[0].is_file() and _SERVICES.search(folder.read(files[0])) is not None
             return files[0].name if is_compose == (kind == "compose") else ""
         case "compose":
-            found = find_files_in(folder.path)
+            found = find_compose_files(folder.path)
             return found[0].name if found else "COMPOSE_FILE" if "COMPOSE_FILE" in _read_env(folder) else ""
         case _:
             return next((path.name for path in list_manifests(folder) if _has_kubernetes_objects(folder, path)), "")

@@ -10,14 +10,14 @@ import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, record_build_settings
+from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, format_build_settings_line
 from api.formats.compose.loader.loading import FILE_NAMES
 from api.formats.detection import dockerfile, python_install, static
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.node import describe_node
 from api.formats.detection.procfile import RELEASE, WEB, read_procfile
-from api.formats.detection.python import describe_python
-from api.formats.detection.recipe import DetectionInputs, Recipe, join_names, make_command, parse_port
+from api.formats.detection.python import make_python_recipe
+from api.formats.detection.recipe import DetectionInputs, Recipe, join_names, make_shell_argv, parse_port
 from consensus.model.build_settings import BuildSettings
 from consensus.model.database_variables import FALLBACK_PREFIX, omit_database_variables
 from consensus.model.secret_references import REFERENCE
@@ -86,7 +86,7 @@ def is_application(folder: Folder) -> bool:
     """
     return bool(
         folder.find(*dockerfile.NAMES, "package.json", "Procfile", *_PYTHON_PROJECTS, *_PYTHON_SCRIPTS)
-        or static.find_root(folder)
+        or static.find_site_root(folder)
         or static.is_collection_of_pages(folder)
     )
 
@@ -127,7 +127,7 @@ def generate_project(
         arguments=usable - NOT_FOR_BUILDS - {*secrets, SECRETS_ARGUMENT},
         secrets=tuple(sorted(secrets)),
         build=settings,
-        set_command=name_set_command(stack),
+        set_command=format_build_settings_command(stack),
     )
     recipe = _choose_recipe(folder, inputs)
     port = parse_port(variables.get("PORT") or str(recipe.port))
@@ -136,7 +136,7 @@ def generate_project(
     wanted = recipe.arguments if recipe.method == "dockerfile" else () if recipe.method == "python" else public
     remedy = "mount it as a build secret" if recipe.method == "dockerfile" else "pass it as a build secret"
     warnings = [
-        f"{name} is secret, so the build does not get it; {remedy}, with `{name_env_command(stack)} {name}`"
+        f"{name} is secret, so the build does not get it; {remedy}, with `{format_build_secret_command(stack)} {name}`"
         for name in sorted(secret.intersection(wanted).difference(secrets))
     ]
     warnings += _warn_about_unused_settings(folder, recipe, inputs)
@@ -149,7 +149,7 @@ def generate_project(
 
     build: dict[str, Any] = {"context": "."}
     if recipe.dockerfile:
-        build["dockerfile_inline"] = _escape(recipe.dockerfile)
+        build["dockerfile_inline"] = _escape_dollars(recipe.dockerfile)
     elif recipe.summary == "Containerfile":
         build["dockerfile"] = recipe.summary
     arguments = [name for name in recipe.arguments if name not in {*secret, *secrets, SECRETS_ARGUMENT}]
@@ -165,7 +165,7 @@ def generate_project(
     }
     # As PID 1, a program ignores SIGTERM unless it handles the signal. Other images may have their own init.
     shared |= {"init": True} if recipe.method in ("node", "python") else {}
-    commands = {name: list(map(_escape, make_command(text))) for name, text in inputs.processes.items()}
+    commands = {name: list(map(_escape_dollars, make_shell_argv(text))) for name, text in inputs.processes.items()}
     services: dict[str, dict[str, Any]] = {WEB: dict(shared)} if recipe.starts_web else {}
     services |= {name: {**shared, "command": command} for name, command in commands.items() if name not in services}
     for name, service in services.items():
@@ -177,12 +177,12 @@ def generate_project(
     document: dict[str, Any] = {"services": services}
     if recipe.secrets:
         document["secrets"] = {name: {"environment": name} for name in recipe.secrets}
-    text = yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=10_000)
+    text = yaml.dump(document, Dumper=_BlockStyleDumper, sort_keys=False, allow_unicode=True, width=10_000)
     known = {*stack_variables, *urls, *(name for name, value in variables.items() if REFERENCE.search(value))}
     has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
     return GeneratedProject(
         recipe=recipe,
-        compose=f"{GENERATED_MARKER}: {recipe.summary}\n{record_build_settings(settings)}{text}",
+        compose=f"{GENERATED_MARKER}: {recipe.summary}\n{format_build_settings_line(settings)}{text}",
         services=list(services),
         port=port if WEB in services else None,
         warnings=[*recipe.warnings, *warnings],
@@ -190,12 +190,12 @@ def generate_project(
     )
 
 
-def name_set_command(stack: str) -> str:
+def format_build_settings_command(stack: str) -> str:
     """Return the CLI command for changing a stack's build settings, to which the caller appends flags."""
     return f"hivemind set web -n {stack}" if stack else "hivemind set web"
 
 
-def name_env_command(stack: str) -> str:
+def format_build_secret_command(stack: str) -> str:
     """Return the CLI command for making variables build secrets, to which the caller appends their names."""
     return f"hivemind env set -n {stack} --build" if stack else "hivemind env set --build"
 
@@ -242,15 +242,15 @@ def _choose_recipe_from_settings(folder: Folder, inputs: DetectionInputs) -> Rec
         build.build_method != "node" and not has_package and folder.find(*_PYTHON_PROJECTS)
     ):
         if build.is_static and not (build.build_command or "").strip():
-            return static.describe_site(folder, static.choose_root(folder, inputs), inputs)
-        return describe_python(folder, inputs)
+            return static.make_static_site_recipe(folder, static.choose_site_root(folder, inputs), inputs)
+        return make_python_recipe(folder, inputs)
     return describe_node(folder, inputs)
 
 
 def _choose_recipe(folder: Folder, inputs: DetectionInputs) -> Recipe:
     build = inputs.build
     if name := _find_dockerfile(folder, build):
-        return dockerfile.describe_dockerfile(folder, name, inputs)
+        return dockerfile.make_dockerfile_recipe(folder, name, inputs)
     if build.build_method is not None or build.is_static:
         return _choose_recipe_from_settings(folder, inputs)
     names = folder.list_names()
@@ -259,7 +259,7 @@ def _choose_recipe(folder: Folder, inputs: DetectionInputs) -> Recipe:
     # Next to a package.json, a lone Python script is assumed to be a helper tool.
     has_script = folder.find(*_PYTHON_SCRIPTS) or re.search(r"^(python3?|gunicorn|uvicorn)\b", commands, re.MULTILINE)
     is_python = folder.find(*_PYTHON_PROJECTS) or (has_script and not has_package)
-    detectors = [describe_python] * bool(is_python) + [describe_node] * has_package
+    detectors = [make_python_recipe] * bool(is_python) + [describe_node] * has_package
     if re.match(r"(\w+=\S*\s+)*(node|npm|npx|yarn|pnpm|bun)\b", inputs.processes.get(WEB, "")):
         detectors.reverse()
     errors = []
@@ -273,7 +273,7 @@ def _choose_recipe(folder: Folder, inputs: DetectionInputs) -> Recipe:
         is_other_command = bool(foreign) and _OTHER_LANGUAGE_COMMAND.match(inputs.processes.get(WEB, ""))
         if not (is_other_command or (recipe.method == "static" and (foreign or errors))):
             return recipe
-    root = static.find_root(folder) or ("." if static.is_collection_of_pages(folder) else "")
+    root = static.find_site_root(folder) or ("." if static.is_collection_of_pages(folder) else "")
     if not (foreign or errors or root):
         foreign = [(name, language) for name, language in _WEAK_LANGUAGE_HINTS.items() if name in names]
     if foreign:
@@ -293,10 +293,10 @@ def _choose_recipe(folder: Folder, inputs: DetectionInputs) -> Recipe:
     if build.build_command:
         return describe_node(folder, inputs)
     if root:
-        recipe = static.describe_site(folder, root, inputs)
+        recipe = static.make_static_site_recipe(folder, root, inputs)
         return replace(recipe, warnings=(*_warn_about_other_projects(folder, root), *recipe.warnings))
     advice = f"or choose a build with {inputs.advise('--build-method METHOD')}"
-    raise DetectionError(f"{_describe_unknown(folder, names)}, {advice}")
+    raise DetectionError(f"{_describe_unrecognized_folder(folder, names)}, {advice}")
 
 
 def _warn_about_other_projects(folder: Folder, root: str) -> list[str]:
@@ -311,12 +311,12 @@ def _warn_about_other_projects(folder: Folder, root: str) -> list[str]:
     return [warning] if others and root != "." else []
 
 
-def describe_env_file(values: Mapping[str, str], names: Collection[str], stack: str = "") -> list[str]:
+def warn_about_env_file(values: Mapping[str, str], names: Collection[str], stack: str = "") -> list[str]:
     """Return a warning that lists the variables taken from ``.env``, since that file is often for local use."""
     listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
     modes = join_names([name for name in sorted(names) if _DEVELOPMENT_MODE.fullmatch(f"{name}={values[name]}")])
     risk = f", and by {modes} it runs in development mode, which can show visitors its settings" if modes else ""
-    advice = f"`hivemind env set` overrides them, and `{name_set_command(stack)} --ignore-env-file` ignores the file"
+    advice = f"`hivemind env set` overrides them, and `{format_build_settings_command(stack)} --ignore-env-file` ignores the file"
     return [f"the deploy takes {listed} from .env{risk}; {advice}"] if names else []
 
 
@@ -335,7 +335,7 @@ def list_project_folders(folder: Folder) -> list[str]:
     return list(dict.fromkeys(place for place, _, name in found if place and name in known))[:10]
 
 
-def _describe_unknown(folder: Folder, names: list[str]) -> str:
+def _describe_unrecognized_folder(folder: Folder, names: list[str]) -> str:
     visible = [name for name in names if name[0] != "."]
     found = ", ".join(visible[:8]) + ", …" * (len(visible) > 8) if visible else "no files"
     text = (
@@ -346,18 +346,18 @@ def _describe_unknown(folder: Folder, names: list[str]) -> str:
     return f"{text}, or deploy one of the folders {', '.join(below)}" if below else text
 
 
-def _escape(text: str) -> str:
+def _escape_dollars(text: str) -> str:
     return text.replace("$", "$$")
 
 
-class _Dumper(yaml.SafeDumper):
+class _BlockStyleDumper(yaml.SafeDumper):
     """YAML dumper that writes multi-line strings as blocks, so that the inline Dockerfile is readable."""
 
 
-def _represent_text(dumper: _Dumper, text: str) -> yaml.ScalarNode:
+def _represent_text(dumper: _BlockStyleDumper, text: str) -> yaml.ScalarNode:
     # YAML has further line breaks, such as U+0085, which only double quotes preserve.
     style = '"' if not text.replace("\n", "").isprintable() else "|" if "\n" in text else None
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
 
 
-_Dumper.add_representer(str, _represent_text)
+_BlockStyleDumper.add_representer(str, _represent_text)

@@ -9,26 +9,26 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
+from api.formats.compose.loader.loading import FILE_NAMES, Project, find_compose_files, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
 from api.formats.detection.candidates import (
-    describe_unused,
-    find_application,
     find_unused_application,
+    summarize_application,
     warn_of_development_servers,
     warn_of_production_file,
+    warn_of_unused_application,
 )
 from api.formats.detection.database_use import find_database_variables
 from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
-from api.formats.detection.generation import describe_env_file, generate_project, list_project_folders
+from api.formats.detection.generation import generate_project, list_project_folders, warn_about_env_file
 from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
 
-_EXAMPLES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
+_EXAMPLE_ENV_FILES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
 _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
 _WITHOUT_DEFAULT = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?:\}|:?\?)|\$([A-Za-z_]\w*)", re.ASCII)
-_PROVIDED = ("COMMIT", "BRANCH", "TAG", "PWD")
+_BUILT_IN_VARIABLES = ("COMMIT", "BRANCH", "TAG", "PWD")
 _MAX_VARIABLES = 200
 
 
@@ -40,7 +40,9 @@ def describe_checkout(request: InspectionRequest) -> ProjectDescription:
     root = Path(request.checkout)
     try:
         folder = open_checkout(root, request.path)
-        found = _describe(folder, detect_format(folder) if request.format == "auto" else request.format, request)
+        found = _describe_project(
+            folder, detect_format(folder) if request.format == "auto" else request.format, request
+        )
     except (DetectionError, ComposeError) as error:
         found = ProjectDescription(problem=str(error))
     except OSError as error:
@@ -49,15 +51,17 @@ def describe_checkout(request: InspectionRequest) -> ProjectDescription:
     return replace(found, problem=problem, folders=list_project_folders(open_checkout(root, "")))
 
 
-def _describe(folder: Folder, kind: str, request: InspectionRequest) -> ProjectDescription:
+def _describe_project(folder: Folder, kind: str, request: InspectionRequest) -> ProjectDescription:
     if kind == "helm":
-        return ProjectDescription(method="helm", summary="Helm chart", application=find_application(folder))
+        return ProjectDescription(method="helm", summary="Helm chart", application=summarize_application(folder))
     if kind == "kubernetes":
         summary = "Kubernetes manifests"
-        return ProjectDescription(method="kubernetes", summary=summary, application=find_application(folder))
+        return ProjectDescription(method="kubernetes", summary=summary, application=summarize_application(folder))
     variables, settings = request.variables, request.build
     if kind == "compose":
-        return _describe_compose(folder, read_project_variables(folder.path, None, folder.read, variables), variables)
+        return _describe_compose_project(
+            folder, read_project_variables(folder.path, None, folder.read, variables), variables
+        )
     of_file = {} if settings.ignore_env_file else read_project_variables(folder.path, None, folder.read, variables)
     generated = generate_project(
         folder, request.images, variables, of_file, settings=settings, secrets=settings.secrets, stack=request.stack
@@ -72,27 +76,30 @@ def _describe(folder: Folder, kind: str, request: InspectionRequest) -> ProjectD
         else "",
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
-        missing_variables=_list_missing(
-            [*_read_example(folder), *find_database_variables(folder), *in_file], {*of_file, *variables, "PORT"}
+        missing_variables=_list_missing_variables(
+            [*_read_example_env_names(folder), *find_database_variables(folder), *in_file],
+            {*of_file, *variables, "PORT"},
         ),
-        warnings=[*generated.warnings, *describe_env_file(of_file, of_file.keys() - variables.keys(), request.stack)],
-        effective_build=recipe.describe_build(),
-        env_file_variables=_list_missing(in_file, ()),
+        warnings=[*generated.warnings, *warn_about_env_file(of_file, of_file.keys() - variables.keys(), request.stack)],
+        effective_build=recipe.to_build_settings(),
+        env_file_variables=_list_missing_variables(in_file, ()),
     )
 
 
-def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Mapping[str, str]) -> ProjectDescription:
+def _describe_compose_project(
+    folder: Folder, of_file: Mapping[str, str], variables: Mapping[str, str]
+) -> ProjectDescription:
     names = of_file["COMPOSE_FILE"].split(":") if of_file.get("COMPOSE_FILE") else []
-    files = [folder.path / name for name in names] or find_files_in(folder.path)
+    files = [folder.path / name for name in names] or find_compose_files(folder.path)
     if not files:
         raise DetectionError(f"expected {FILE_NAMES[0]} in this folder")
-    known = {*of_file, *variables, *_PROVIDED}
+    known = {*of_file, *variables, *_BUILT_IN_VARIABLES}
     project, uses_env_file = _load_with_placeholders(folder, files, known, variables)
-    used = [name for _, text in sorted(project.interpolated) for name in _find_required(text)]
+    used = [name for _, text in sorted(project.interpolated) for name in _find_required_variables(text)]
     unused = find_unused_application(folder, project.document)
     return ProjectDescription(
         warnings=[
-            *describe_unused(unused, "the compose file", "the format `dockerfile`"),
+            *warn_of_unused_application(unused, "the compose file", "the format `dockerfile`"),
             *warn_of_development_servers(project.document),
             *warn_of_production_file(folder, files),
         ],
@@ -101,7 +108,9 @@ def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Map
         summary=", ".join(file.name for file in files),
         services=list(project.document["services"]),
         web_ports=list_web_ports(project.document),
-        missing_variables=_list_missing([*used, *(_read_example(folder) if uses_env_file else ())], known),
+        missing_variables=_list_missing_variables(
+            [*used, *(_read_example_env_names(folder) if uses_env_file else ())], known
+        ),
     )
 
 
@@ -118,13 +127,15 @@ def _load_with_placeholders(
         if file == folder.path / ".env" and not folder.has(".env"):
             return b""
         data = folder.read(file)
-        wanted.update(_find_required(data.replace(b"\0", b"").decode(errors="replace")))
+        wanted.update(_find_required_variables(data.replace(b"\0", b"").decode(errors="replace")))
         return data
 
     # Each attempt may discover more files. "1" is valid as a port, a tag, a path, a number and a boolean.
     marker = "HIVEMIND_INSPECTION"
     for attempt in range(10):
-        given = {name: "1" for name in wanted if name not in known or name in _PROVIDED} | {"PWD": str(folder.path)}
+        given = {name: "1" for name in wanted if name not in known or name in _BUILT_IN_VARIABLES} | {
+            "PWD": str(folder.path)
+        }
         count = len(wanted)
         try:
             project = load(files, read=read, environment=given, name="stack", stack_variables={**variables, marker: ""})
@@ -136,18 +147,18 @@ def _load_with_placeholders(
     return project, any(marker in each.get("environment", ()) for each in project.document["services"].values())
 
 
-def _find_required(text: str) -> list[str]:
+def _find_required_variables(text: str) -> list[str]:
     return [name for found in _WITHOUT_DEFAULT.finditer(text) if (name := found[1] or found[2])]
 
 
-def _read_example(folder: Folder) -> list[str]:
+def _read_example_env_names(folder: Folder) -> list[str]:
     """Return the variable names in the project's example env file, such as ``.env.example``.
 
     Only the names are read, because the values are often placeholders that no parser accepts.
     """
-    name = folder.find(*_EXAMPLES)
+    name = folder.find(*_EXAMPLE_ENV_FILES)
     return _EXAMPLE_NAME.findall(folder.read_source(name)) if name else []
 
 
-def _list_missing(names: list[str], known: Collection[str]) -> list[str]:
+def _list_missing_variables(names: list[str], known: Collection[str]) -> list[str]:
     return [name for name in dict.fromkeys(names) if name not in known][:_MAX_VARIABLES]

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.formats.detection.folder import DetectionError, open_checkout
-from api.formats.detection.formats import Format, detect_format, find_entry_file, has_format
+from api.formats.detection.formats import Format, detect_format, find_format_marker_file, has_format
 from api.formats.detection.stored_method import StoredMethods
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRun
@@ -37,7 +37,7 @@ class MethodChanged(Exception):
     """The checkout lacks the files for the stack's current method, but has the files for a different method."""
 
 
-def choose_method(
+def choose_deploy_method(
     pipeline: Pipeline,
     run: PipelineRun,
     root: Path,
@@ -73,7 +73,7 @@ def choose_method(
         fits = has_format(folder, method, files) or (method == "compose" and names_compose_file and not files)
         if detected == method or not has_format(folder, detected, files):
             return kept
-        name = find_entry_file(folder, detected, files)
+        name = find_format_marker_file(folder, detected, files)
     except (DetectionError, OSError):
         # The deploy reads the same files, and reports the error with its field.
         return kept
@@ -86,13 +86,15 @@ def choose_method(
         ignored = IgnoredFile(name=name, format=detected)
         return replace(kept, ignored=ignored, warning=ignored.describe(stack))
     change = f"the stack is built as {method}, but this commit has the files for {detected} instead"
-    if is_rollback or (config.format == "auto" and (pipeline.preview_of or _names_new_files(pipeline, method))):
+    if is_rollback or (
+        config.format == "auto" and (pipeline.preview_of or _has_newly_configured_files(pipeline, method))
+    ):
         advice = "" if pipeline.preview_of is None else f"; after the merge, confirm that with {command}"
         return MethodChoice(replace(config, format=detected), warning=f"{change}, so it is built as {detected}{advice}")
     raise MethodChanged(f"{change}, which would replace its services: bring the files back, or confirm with {command}")
 
 
-def _names_new_files(pipeline: Pipeline, method: Format) -> bool:
+def _has_newly_configured_files(pipeline: Pipeline, method: Format) -> bool:
     """Return whether a user has configured the files to deploy since the last deploy.
 
     Doing so selects the deploy method, just as `--type` does.

@@ -11,10 +11,10 @@ from itertools import islice
 from msgspec.structs import replace
 
 from api.formats.detection import static, sveltekit
-from api.formats.detection.base_path import BasePath, plan_base_path
+from api.formats.detection.base_path import BasePath, plan_base_path_override
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.node_install import Package, plan_installation, read_members
-from api.formats.detection.node_port import find_fixed_port
+from api.formats.detection.node_port import find_hard_coded_port
 from api.formats.detection.procfile import WEB, has_only_workers, warn_about_missing_web
 from api.formats.detection.recipe import (
     DetectionInputs,
@@ -23,10 +23,10 @@ from api.formats.detection.recipe import (
     find_port_flag,
     is_plain_path,
     join_names,
-    make_command,
+    make_shell_argv,
 )
 from api.formats.detection.server_code import is_node_server
-from api.formats.detection.steps import declare_arguments, run_step
+from api.formats.detection.steps import declare_arguments, make_run_instructions
 
 _PORT = 3000
 _MAX_FILES = 500
@@ -91,18 +91,18 @@ def describe_node(folder: Folder, inputs: DetectionInputs) -> Recipe:
     start = "" if build.is_static else inputs.processes.get(WEB) or _find_start_command(folder, package, inputs)
     port = None
     if not (start or build.is_static or has_only_workers(inputs.processes)):
-        start, port = _find_member_start(folder, package, inputs)
+        start, port = _find_workspace_start_command(folder, package, inputs)
     if start or has_only_workers(inputs.processes):
-        recipe = _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start, port)
+        recipe = _make_server_recipe(folder, package, inputs, "" if has_only_workers(inputs.processes) else start, port)
         return replace(recipe, warnings=(*recipe.warnings, *warn_about_missing_web(inputs.processes, start)))
     may_be_static = build.is_static or build.build_method is None
     has_build = package.get_script("build") if build.build_command is None else build.build_command.strip()
     if may_be_static and has_build:
-        recipe = _describe_built_site(folder, package, inputs)
+        recipe = _make_built_site_recipe(folder, package, inputs)
     elif build.is_static:
-        recipe = static.describe_site(folder, static.choose_root(folder, inputs), inputs)
-    elif may_be_static and "vite" not in package.libraries and (root := static.find_root(folder)):
-        recipe = static.describe_site(folder, root, inputs)
+        recipe = static.make_static_site_recipe(folder, static.choose_site_root(folder, inputs), inputs)
+    elif may_be_static and "vite" not in package.libraries and (root := static.find_site_root(folder)):
+        recipe = static.make_static_site_recipe(folder, root, inputs)
     else:
         found = "found package.json, but" if folder.has("package.json") else "the build method is node, but found"
         raise DetectionError(
@@ -126,7 +126,7 @@ def _find_start_command(folder: Folder, package: Package, inputs: DetectionInput
     """Return the command of the production server; "" if the project has none."""
     libraries, script = package.libraries, package.get_script("start")
     if "next" in libraries:
-        if re.search(r"^[^/*\n]*\boutput\W+export\b", _read_configuration(folder, "next"), re.MULTILINE):
+        if re.search(r"^[^/*\n]*\boutput\W+export\b", _read_tool_config(folder, "next"), re.MULTILINE):
             return ""
         script = script if script and not _DEVELOPMENT_SERVER.search(script) else "next start"
     if "@nestjs/core" in libraries and package.get_script("start:prod"):
@@ -155,16 +155,16 @@ def _find_start_command(folder: Folder, package: Package, inputs: DetectionInput
     return f"node {shlex.quote(main[0])}" if main and package.get_script("build") and not is_site else ""
 
 
-def _read_configuration(folder: Folder, tool: str) -> str:
-    name = folder.find(*_list_configurations(tool))
+def _read_tool_config(folder: Folder, tool: str) -> str:
+    name = folder.find(*_list_config_file_names(tool))
     return folder.read_source(name) if name else ""
 
 
-def _list_configurations(*tools: str) -> list[str]:
+def _list_config_file_names(*tools: str) -> list[str]:
     return [f"{tool}.config.{ending}" for tool in tools for ending in ("js", "mjs", "cjs", "ts", "mts")]
 
 
-def _describe_builder(
+def _make_build_stage_recipe(
     folder: Folder,
     package: Package,
     inputs: DetectionInputs,
@@ -181,7 +181,7 @@ def _describe_builder(
     installation, own = plan_installation(folder, package, inputs, commands, after_install), inputs.build.build_command
     script = next(filter(package.get_script, ("heroku-postbuild", "build")), "")
     command = (script and base_path.make_command(installation.manager, script)) if own is None else own
-    steps = [*installation.hooks, *run_step(command, inputs, is_trusted=own is None)]
+    steps = [*installation.hooks, *make_run_instructions(command, inputs, is_trusted=own is None)]
     lines = [
         f"FROM {installation.image}{stage}",
         *installation.lines,
@@ -202,20 +202,22 @@ def _describe_builder(
     )
 
 
-def _describe_server(folder: Folder, package: Package, inputs: DetectionInputs, start: str, port: int | None) -> Recipe:
+def _make_server_recipe(
+    folder: Folder, package: Package, inputs: DetectionInputs, start: str, port: int | None
+) -> Recipe:
     """Return the build recipe for a Node project that runs as a server, with the command `start`.
 
     `port` is the hard-coded port of the workspace package that `start` runs, if there is one.
     """
-    script = _resolve_start(package, start)
+    script = _resolve_start_script(package, start)
     adapters = sveltekit.list_replaced_adapters(package) if _STARTS_SVELTEKIT.search(script) else []
     after_install = sveltekit.make_adapter_command(package) if adapters else ""
     commands = [start, *inputs.processes.values()]
-    builder = _describe_builder(folder, package, inputs, commands, after_install=after_install)
+    builder = _make_build_stage_recipe(folder, package, inputs, commands, after_install=after_install)
     port = port or _find_port(folder, script) or _PORT
     # Node exits if the --env-file is missing. The container already has the variables.
     lines = [builder.dockerfile, *["RUN touch .env"] * ("--env-file" in script), "ENV HOST=0.0.0.0"]
-    dockerfile = assemble_dockerfile(builder.summary, lines, port, make_command(start) if start else None)
+    dockerfile = assemble_dockerfile(builder.summary, lines, port, make_shell_argv(start) if start else None)
     watcher = (
         f"`{script[:80]}` looks like a tool for development, which may serve all of the project's files; for a static"
         f" site, run {inputs.advise('--build-method static')}, and for a server, give --start-command"
@@ -235,32 +237,32 @@ def _describe_server(folder: Folder, package: Package, inputs: DetectionInputs, 
     )
 
 
-def _resolve_start(package: Package, start: str) -> str:
+def _resolve_start_script(package: Package, start: str) -> str:
     """Return the script that a command such as `npm start` runs, or else the command itself."""
     return package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
 
 
 def _find_port(folder: Folder, script: str) -> int | None:
-    return find_port_flag(script) or find_fixed_port(folder, script)
+    return find_port_flag(script) or find_hard_coded_port(folder, script)
 
 
-def _read_members(folder: Folder, package: Package) -> dict[str, Package]:
+def _read_workspace_packages(folder: Folder, package: Package) -> dict[str, Package]:
     """Return the packages of the workspace, keyed by folder."""
     return {posixpath.dirname(name): each for name, each in read_members(folder, package)[0].items()}
 
 
-def _builds_only_members(folder: Folder, package: Package, members: Mapping[str, Package]) -> bool:
+def _builds_only_subpackages(folder: Folder, package: Package, members: Mapping[str, Package]) -> bool:
     """Return whether a workspace's build evidently builds only its packages, and produces no site in its root."""
     steps = ("prebuild", "postbuild", "heroku-postbuild")
     if not (members and _BUILDS_MEMBERS.fullmatch(package.get_script("build"))) or any(map(package.get_script, steps)):
         return False
-    files = ("package.json", "angular.json", *_list_configurations("vite", "astro", "webpack", "next", "svelte"))
+    files = ("package.json", "angular.json", *_list_config_file_names("vite", "astro", "webpack", "next", "svelte"))
     texts = (folder.read_source(f"{place}/{name}") for place in members for name in files)
     has_page = folder.find(*(f"{place}/index.html" for place in (".", *_OUTPUTS.split())))
     return not (has_page or members.keys() & _OUTPUTS.split() or any(map(_OUTPUT_ABOVE.search, texts)))
 
 
-def _find_member_start(folder: Folder, package: Package, inputs: DetectionInputs) -> tuple[str, int | None]:
+def _find_workspace_start_command(folder: Folder, package: Package, inputs: DetectionInputs) -> tuple[str, int | None]:
     """Return the start command and hard-coded port of a workspace's only application.
 
     The command is "" unless the workspace has exactly one server.
@@ -273,42 +275,42 @@ def _find_member_start(folder: Folder, package: Package, inputs: DetectionInputs
         is_server = member.dependencies.keys() & _SERVER_LIBRARIES
         return bool(member.get_script("start") or has_page or (member.get_script("build") and frameworks | is_server))
 
-    members = _read_members(folder, package)
+    members = _read_workspace_packages(folder, package)
     places = [place for place, member in members.items() if is_application(place, member)]
-    if len(places) != 1 or not _builds_only_members(folder, package, members):
+    if len(places) != 1 or not _builds_only_subpackages(folder, package, members):
         return "", None
     member, own = members[places[0]], Folder(folder.path / places[0], folder.read)
     # Adapters are replaced only in the root.
     if not member.get_script("start") or sveltekit.list_replaced_adapters(member):
         return "", None
     start = _find_start_command(own, member, inputs)
-    if not start or _WATCHER.search(script := _resolve_start(member, start)):
+    if not start or _WATCHER.search(script := _resolve_start_script(member, start)):
         return "", None
-    command = f"cd {shlex.quote(places[0])} && export PATH=$PWD/node_modules/.bin:$PATH && {make_command(start)[-1]}"
+    command = f"cd {shlex.quote(places[0])} && export PATH=$PWD/node_modules/.bin:$PATH && {make_shell_argv(start)[-1]}"
     return command, _find_port(own, script)
 
 
-def _check_workspace(folder: Folder, package: Package, inputs: DetectionInputs) -> list[str]:
+def _check_workspace_site_output(folder: Folder, package: Package, inputs: DetectionInputs) -> list[str]:
     """Raise DetectionError if a workspace's build produces no site in its root, or warn if that is uncertain."""
-    members = _read_members(folder, package)
+    members = _read_workspace_packages(folder, package)
     servers = [place for place, each in members.items() if each.get_script("start")]
     problem = (
         f"found a workspace ({join_names(servers or members)}), but its root has no `start` script: start a package"
         f" with {inputs.advise('--start-command COMMAND')}, or serve its output with --output-folder DIR"
     )
-    if _builds_only_members(folder, package, members):
+    if _builds_only_subpackages(folder, package, members):
         raise DetectionError(problem)
     return [problem] if servers else []
 
 
-def _describe_built_site(folder: Folder, package: Package, inputs: DetectionInputs) -> Recipe:
+def _make_built_site_recipe(folder: Folder, package: Package, inputs: DetectionInputs) -> Recipe:
     is_guessed = inputs.build.output_folder is None and inputs.build.build_command is None
-    warnings = _check_workspace(folder, package, inputs) if is_guessed else []
+    warnings = _check_workspace_site_output(folder, package, inputs) if is_guessed else []
     builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")
     outputs, is_single_page = _SITE_BUILDERS.get(builder, (f".output/public {_OUTPUTS}", True))
-    configuration = _read_configuration(folder, builder) if builder in ("vite", "astro") else ""
-    base_path = plan_base_path(builder, configuration, package, inputs)
-    stage = _describe_builder(folder, package, inputs, [], stage=" AS build", base_path=base_path)
+    configuration = _read_tool_config(folder, builder) if builder in ("vite", "astro") else ""
+    base_path = plan_base_path_override(builder, configuration, package, inputs)
+    stage = _make_build_stage_recipe(folder, package, inputs, [], stage=" AS build", base_path=base_path)
     stage = replace(stage, warnings=(*warnings, *stage.warnings))
     for key, pattern in (("outDir", "{}"), ("root", "{}/dist")):
         if (found := re.search(rf"\b{key}\s*:\s*[\"'`]([\w./-]+)[\"'`]", configuration)) is not None:
@@ -321,4 +323,4 @@ def _describe_built_site(folder: Folder, package: Package, inputs: DetectionInpu
         # The build may only generate a style sheet next to the existing page.
         outputs, is_single_page = f"{outputs} .", False
     root = "." if is_in_place and inputs.build.output_folder is None else _COPIED_FOLDERS.get(builder, "public")
-    return static.describe_built_site(folder, inputs, stage, outputs, root, is_single_page=is_single_page)
+    return static.make_built_site_recipe(folder, inputs, stage, outputs, root, is_single_page=is_single_page)

@@ -13,14 +13,19 @@ from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import (
     COPY_ALL,
     DetectionInputs,
-    choose_image,
-    copy_files,
+    choose_base_image,
     is_plain_path,
+    make_copy_instructions,
+    make_non_root_user_steps,
     read_version_file,
-    switch_user,
 )
-from api.formats.detection.steps import SOURCES_WARNING, install_system_packages, needs_only_copied_files, run_step
-from api.formats.detection.workspaces import find_members, get_patterns, list_patterns
+from api.formats.detection.steps import (
+    SOURCES_WARNING,
+    make_apt_install_step,
+    make_run_instructions,
+    needs_only_copied_files,
+)
+from api.formats.detection.workspaces import find_member_package_files, get_patterns, list_workspace_patterns
 
 _MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
 """Node major versions in order of preference: the default first, then long-term support releases."""
@@ -75,7 +80,7 @@ class Package(Struct, frozen=True, rename="camel"):
         return script.strip() if isinstance(script := self.scripts.get(name), str) else ""
 
 
-class Installation(Struct, frozen=True, kw_only=True):
+class InstallSteps(Struct, frozen=True, kw_only=True):
     """The Dockerfile steps that install a Node project's dependencies.
 
     After `lines`, all files and dependencies are in /app. `hooks` run the project's own install scripts.
@@ -92,17 +97,17 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 def plan_installation(
     folder: Folder, package: Package, inputs: DetectionInputs, commands: list[str], after_install: str = ""
-) -> Installation:
+) -> InstallSteps:
     """Plan the steps that install a project's dependencies. Raises DetectionError.
 
     Args:
         commands: the commands that the services run.
         after_install: a further command for the dependency layer.
     """
-    version = _choose_version(folder, package)
-    manager, lock, tool = _choose_manager(folder, package)
+    version = _choose_node_version(folder, package)
+    manager, lock, tool = _choose_package_manager(folder, package)
     members, is_complete = read_members(folder, package)
-    others, has_workspaces = members.values(), bool(list_patterns(folder, package.workspaces))
+    others, has_workspaces = members.values(), bool(list_workspace_patterns(folder, package.workspaces))
     libraries = [each for one in (package, *others) for each in one.libraries.items()]
     for name, source in package.libraries.items():
         if (source.startswith("workspace:") and not has_workspaces) or re.match(r"(file:|link:)?\.\./", source):
@@ -119,7 +124,7 @@ def plan_installation(
     )
     scripts = [name for name in _LIFECYCLE if package.get_script(name)]
     install = _make_install_command(manager, tool, is_locked=bool(lock))
-    if tool.startswith("pnpm@10") and not package.package_manager and _may_be_for_pnpm_9(folder):
+    if tool.startswith("pnpm@10") and not package.package_manager and _may_expect_pnpm_9(folder):
         install += " --config.dangerouslyAllowAllBuilds=true"
     install = install if folder.has("package.json") else ""
     own = inputs.build.install_command
@@ -131,9 +136,13 @@ def plan_installation(
     files = [*filter(folder.has, ("package.json", *filter(None, [lock]), *_CONFIGURATION)), *members]
     files += [".npmrc*"] * folder.has(".npmrc")
     is_opaque = bool(own and install) and not needs_only_copied_files(folder, command, _INSTALLER, files)
-    copies = [COPY_ALL] if needs_sources or is_opaque else copy_files(files, filter(folder.has, _INSTALL_FOLDERS))
+    copies = (
+        [COPY_ALL]
+        if needs_sources or is_opaque
+        else make_copy_instructions(files, filter(folder.has, _INSTALL_FOLDERS))
+    )
     needs_tools = any(name in _NEED_TOOLS or re.match(r"git[+:]|github:", source) for name, source in libraries)
-    called = _list_called_words(
+    called = _collect_script_words(
         package, [*commands, own or "", inputs.build.build_command or "", "build heroku-postbuild", *scripts]
     )
     tools = [tool] * bool(tool)
@@ -142,32 +151,32 @@ def plan_installation(
         for name, major in _CALLED_TOOLS.items()
         if name != manager and {name, f"{name}x"} & called
     ]
-    lines = install_system_packages(inputs.build.system_packages)
+    lines = make_apt_install_step(inputs.build.system_packages)
     lines += [f"RUN npm install --global --force {' '.join(tools)}"] if tools else []
-    lines += switch_user()
+    lines += make_non_root_user_steps()
     # Plug'n'Play would hide the libraries from commands that Yarn does not start.
     lines += ["ENV YARN_NODE_LINKER=node-modules"] if tool.startswith("@yarnpkg") else []
     lines += [
         "ENV PATH=/app/node_modules/.bin:$PATH",
         *copies,
-        *run_step(install, inputs, is_trusted=own is None),
-        *run_step(after_install, inputs),
+        *make_run_instructions(install, inputs, is_trusted=own is None),
+        *make_run_instructions(after_install, inputs),
         COPY_ALL,
     ]
-    hooks, warnings = _plan_hooks(package, scripts, inputs)
+    hooks, warnings = _plan_install_scripts(package, scripts, inputs)
     generates = any("prisma generate" in package.get_script(name) for name in scripts)
     if install and "prisma" in package.libraries and folder.has("prisma/schema.prisma") and not generates:
-        hooks += run_step("prisma generate", inputs)
+        hooks += make_run_instructions("prisma generate", inputs)
     warnings += [SOURCES_WARNING] * (is_opaque and not needs_sources)
     warnings += [] if lock or not libraries else ["there is no lock file, so builds may get other library versions"]
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * needs_sources
-    image = choose_image(inputs.images.node_image, version, needs_tools=needs_tools)
-    return Installation(
+    image = choose_base_image(inputs.images.node_image, version, needs_tools=needs_tools)
+    return InstallSteps(
         version=version, manager=manager, image=image, command=command, lines=lines, hooks=hooks, warnings=warnings
     )
 
 
-def _list_called_words(package: Package, commands: list[str]) -> set[str]:
+def _collect_script_words(package: Package, commands: list[str]) -> set[str]:
     """Return all words in `commands` and in the package scripts that they call, transitively."""
     words: set[str] = set()
     for command in (waiting := list(commands)):
@@ -177,13 +186,13 @@ def _list_called_words(package: Package, commands: list[str]) -> set[str]:
     return words
 
 
-def _plan_hooks(package: Package, scripts: list[str], inputs: DetectionInputs) -> tuple[list[str], list[str]]:
+def _plan_install_scripts(package: Package, scripts: list[str], inputs: DetectionInputs) -> tuple[list[str], list[str]]:
     """Return the steps for the install scripts, and warnings. Git hooks are left out, since builds have no .git."""
     hooks: list[str] = []
     warnings = []
     for name, script in ((name, package.get_script(name)) for name in scripts):
         if not _GIT_HOOKS.search(script):
-            hooks += run_step(f"npm run --ignore-scripts {name}", inputs)
+            hooks += make_run_instructions(f"npm run --ignore-scripts {name}", inputs)
             continue
         parts = (part.strip() for part in re.split(r"&&|;", script))
         rest = " && ".join(part for part in parts if part and not (_GIT_HOOKS.search(part) or part.startswith("git ")))
@@ -193,11 +202,13 @@ def _plan_hooks(package: Package, scripts: list[str], inputs: DetectionInputs) -
             )
         elif rest:
             # The remaining commands may only set up a developer's machine, so tolerate their failure.
-            hooks += run_step(f"({rest}) || echo 'warning: the script {name} has failed' >&2", inputs, is_trusted=False)
+            hooks += make_run_instructions(
+                f"({rest}) || echo 'warning: the script {name} has failed' >&2", inputs, is_trusted=False
+            )
     return hooks, warnings
 
 
-def _may_be_for_pnpm_9(folder: Folder) -> bool:
+def _may_expect_pnpm_9(folder: Folder) -> bool:
     """Return whether the project may expect pnpm 9, because it has no pnpm 10 build settings.
 
     Versions 9 and 10 write the same lock file, but 10 runs only the install scripts that a project allows.
@@ -209,7 +220,7 @@ def _may_be_for_pnpm_9(folder: Folder) -> bool:
 
 def read_members(folder: Folder, package: Package) -> tuple[dict[str, Package], bool]:
     """Return the workspace's packages, keyed by package.json path, and whether the list is known to be complete."""
-    names = find_members(folder, list_patterns(folder, package.workspaces))
+    names = find_member_package_files(folder, list_workspace_patterns(folder, package.workspaces))
     is_complete, members = names is not None, {}
     for name in (each for each in folder.walk(4) if each.endswith("/package.json")) if names is None else names:
         try:
@@ -221,7 +232,7 @@ def read_members(folder: Folder, package: Package) -> tuple[dict[str, Package], 
     return members, is_complete and not any(get_patterns(each.workspaces) for each in members.values())
 
 
-def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
+def _choose_package_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
     """Return (package manager, lock file, npm package that installs the manager). The last two may be ""."""
     named = re.fullmatch(r"(npm|pnpm|yarn|bun)@([0-9]+(?:\.[0-9]+){0,2}(?:-[\w.]+)?)(?:\+.*)?", package.package_manager)
     if package.package_manager and named is None:
@@ -258,7 +269,7 @@ def _list_version_sources(folder: Folder, package: Package) -> Iterator[tuple[st
     yield "package.json: engines.node", package.engines.get("node") if isinstance(package.engines, dict) else None
 
 
-def _choose_version(folder: Folder, package: Package) -> str:
+def _choose_node_version(folder: Folder, package: Package) -> str:
     """Return the tag of the Node image."""
     place, given = next(((place, text) for place, text in _list_version_sources(folder, package) if text), ("", "*"))
     text = str(given).strip().lower()[:200]

@@ -8,7 +8,7 @@ from api.formats.detection.folder import Folder
 from api.formats.detection.recipe import is_plain_path, parse_port
 
 _MAX_WORDS = 50
-_MENTION = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)([0-9]{2,5})\b", re.IGNORECASE)
+_PORT_MENTION = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)([0-9]{2,5})\b", re.IGNORECASE)
 _LISTEN = re.compile(
     r"(?:\.listen\(\s*+(?!\{)|\b(?:listen|serve)\(\s*+\{[^{}]{0,200}?\b(?=port\b)(?:port\s*:\s*+)?)([\w.$]*)"
 )
@@ -19,7 +19,7 @@ _CLIENT_PORTS = frozenset({25, 465, 587, 1025, 1433, 1883, 3306, 5432, 5672, 637
 """Well-known ports of mail servers, databases and queues, which the code probably connects to."""
 
 
-def find_fixed_port(folder: Folder, command: str) -> int | None:
+def find_hard_coded_port(folder: Folder, command: str) -> int | None:
     """Return the first hard-coded port in the source files that `command` names, or None."""
     for name in filter(is_plain_path, command.split()[1:_MAX_WORDS]):
         source = folder.read_source(name)
@@ -33,7 +33,7 @@ def _choose_port(source: str) -> str:
 
     A server that reads PORT works with any number, and its existing domains are routed to the first port.
     """
-    mentioned: list[str] = _MENTION.findall(source)
+    mentioned: list[str] = _PORT_MENTION.findall(source)
     if _READS_PORT.search(source):
         return next(iter(mentioned), "")
     constants = dict(reversed(_CONSTANT.findall(source)))

@@ -14,9 +14,9 @@ from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.procfile import RELEASE, WEB, has_only_workers, warn_about_missing_web
 from api.formats.detection.python_install import (
     MANIFESTS,
-    Installation,
-    choose_version,
-    install_with_pip,
+    InstallSteps,
+    choose_python_version,
+    make_pip_install_steps,
     pin_tool,
     plan_installation,
 )
@@ -25,12 +25,12 @@ from api.formats.detection.recipe import (
     DetectionInputs,
     Recipe,
     assemble_dockerfile,
-    choose_image,
+    choose_base_image,
     find_port_flag,
-    make_command,
-    switch_user,
+    make_non_root_user_steps,
+    make_shell_argv,
 )
-from api.formats.detection.steps import declare_arguments, install_system_packages, run_step
+from api.formats.detection.steps import declare_arguments, make_apt_install_step, make_run_instructions
 
 _PORT = 8000
 _OUTPUTS = "site _site output build/html _build/html public dist build"
@@ -51,7 +51,7 @@ _IMPORTS_STREAMLIT = re.compile(r"^(?:import|from) streamlit\b", re.MULTILINE)
 _STARTS_STREAMLIT = re.compile(r"""streamlit\.web|["']streamlit["', ]{1,5}run""")
 
 
-class _Server(Struct, frozen=True, kw_only=True):
+class _ServerCommand(Struct, frozen=True, kw_only=True):
     """The command that starts a Python project's server, and its prerequisites.
 
     Attributes:
@@ -68,17 +68,17 @@ class _Server(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
-def describe_python(folder: Folder, inputs: DetectionInputs) -> Recipe:
+def make_python_recipe(folder: Folder, inputs: DetectionInputs) -> Recipe:
     """Return the build recipe for a Python project. Raises DetectionError if there is nothing to start."""
     installation = plan_installation(folder, inputs)
     if inputs.build.is_static:
-        stage = _describe_builder(folder, inputs, installation, [], " AS build")
-        return static.describe_built_site(folder, inputs, stage, _OUTPUTS, "static", is_single_page=False)
-    server = _find_django(folder, inputs) or _find_application(folder, installation.libraries)
+        stage = _make_build_stage_recipe(folder, inputs, installation, [], " AS build")
+        return static.make_built_site_recipe(folder, inputs, stage, _OUTPUTS, "static", is_single_page=False)
+    server = _detect_django_server(folder, inputs) or _detect_application_server(folder, installation.libraries)
     start = "" if has_only_workers(inputs.processes) else inputs.processes.get(WEB) or server.command
     needs = {name: name for name in ("gunicorn", "uvicorn") if re.search(rf"\b{name}\b", start)} | server.needs
     added = [requirement for name, requirement in needs.items() if name not in installation.libraries]
-    builder = _describe_builder(folder, inputs, installation, added)
+    builder = _make_build_stage_recipe(folder, inputs, installation, added)
     if not (start or has_only_workers(inputs.processes)):
         raise DetectionError(
             "found a Python project, but no Django, FastAPI, Flask or Streamlit application, and no main.py: run"
@@ -91,7 +91,7 @@ def describe_python(folder: Folder, inputs: DetectionInputs) -> Recipe:
     if folder.has("package.json") and inputs.build.build_command is None:
         flags = "--system-package npm --build-command 'npm ci && npm run build'"
         warnings.append(f"package.json is ignored; to build its assets, run {inputs.advise(flags)}")
-    command = make_command(start) if start else None
+    command = make_shell_argv(start) if start else None
     before = f"{server.before} && " if server.before and "collectstatic" not in start else ""
     if command is not None:
         command[-1] = before + command[-1]
@@ -108,31 +108,31 @@ def describe_python(folder: Folder, inputs: DetectionInputs) -> Recipe:
     )
 
 
-def _describe_builder(
-    folder: Folder, inputs: DetectionInputs, installation: Installation, added: list[str], stage: str = ""
+def _make_build_stage_recipe(
+    folder: Folder, inputs: DetectionInputs, installation: InstallSteps, added: list[str], stage: str = ""
 ) -> Recipe:
     """Return a recipe whose Dockerfile installs and builds the project, but does not start it.
 
     `added` lists extra requirements to install.
     """
-    version, command = choose_version(folder, installation.max_minor), inputs.build.build_command or ""
+    version, command = choose_python_version(folder, installation.max_minor), inputs.build.build_command or ""
     lines = [
-        f"FROM {choose_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}{stage}",
-        *install_system_packages(inputs.build.system_packages),
-        *switch_user("/opt/venv", *(["/opt/tools"] if installation.tool else [])),
+        f"FROM {choose_base_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}{stage}",
+        *make_apt_install_step(inputs.build.system_packages),
+        *make_non_root_user_steps("/opt/venv", *(["/opt/tools"] if installation.tool else [])),
         "ENV PYTHONUNBUFFERED=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1",
     ]
     if installation.tool:
         tool = shlex.quote(pin_tool(installation.tool, version))
         lines.append(f"RUN python -m venv /opt/tools && /opt/tools/bin/pip install {tool}")
-    steps = run_step(command, inputs, is_trusted=False)
+    steps = make_run_instructions(command, inputs, is_trusted=False)
     lines += [
         "RUN python -m venv /opt/venv",
         f"ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:{'/opt/tools/bin:' * bool(installation.tool)}$PATH",
         *["ENV UV_PROJECT_ENVIRONMENT=/opt/venv UV_NO_SYNC=1"] * (installation.tool == "uv"),
         *installation.lines,
         # pip keeps the installed version if another library has already pulled it in.
-        *(install_with_pip(added, inputs) if added else []),
+        *(make_pip_install_steps(added, inputs) if added else []),
         COPY_ALL,
         *installation.after_copy,
         f"ENV PYTHONPATH={'/app:/app/src' if folder.has('src') else '/app'}",
@@ -156,11 +156,11 @@ def _list_modules(folder: Folder) -> list[str]:
     return list(filter(_MODULE_PATH.fullmatch, folder.walk(3)))
 
 
-def _name_module(path: str) -> str:
+def _path_to_module_name(path: str) -> str:
     return path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
-def _find_django(folder: Folder, inputs: DetectionInputs) -> _Server | None:
+def _detect_django_server(folder: Folder, inputs: DetectionInputs) -> _ServerCommand | None:
     modules = _list_modules(folder)
     manage = next((name for name in modules if name.rpartition("/")[2] == "manage.py"), "")
     if not manage or "django" not in (script := folder.read_source(manage)):
@@ -174,7 +174,7 @@ def _find_django(folder: Folder, inputs: DetectionInputs) -> _Server | None:
         if not command and (
             found := [name for name in (*own, *modules) if name.startswith(root) and name.endswith(ending)]
         ):
-            command = pattern.format(f"{_name_module(found[0].removeprefix(root))}:application")
+            command = pattern.format(f"{_path_to_module_name(found[0].removeprefix(root))}:application")
             command += f" {flag} {place}" if place else ""
     # `startproject` generates no requirements file, but records the Django version in the settings.
     made_by = re.search(r"using Django ([0-9]+\.[0-9]+)", settings)
@@ -186,7 +186,7 @@ def _find_django(folder: Folder, inputs: DetectionInputs) -> _Server | None:
         warnings.append("DEBUG is True in the Django settings, so visitors see debug pages with your settings")
     if RELEASE not in inputs.processes and "migrate" not in inputs.processes.get(WEB, ""):
         warnings.append(f"no migrations run: add a Procfile with `release: python {manage} migrate`")
-    return _Server(
+    return _ServerCommand(
         framework="Django",
         command=command,
         needs={} if has_list else {"django": f"Django~={made_by[1]}.0" if made_by else "Django"},
@@ -196,34 +196,36 @@ def _find_django(folder: Folder, inputs: DetectionInputs) -> _Server | None:
     )
 
 
-def _find_application(folder: Folder, libraries: frozenset[str]) -> _Server:
+def _detect_application_server(folder: Folder, libraries: frozenset[str]) -> _ServerCommand:
     def rank(path: str) -> tuple[bool, int, int]:
         name = path.rpartition("/")[2].removesuffix(".py")
         return name not in _MODULES, path.count("/"), _MODULES.index(name) if name in _MODULES else 0
 
     factory = None
     for path in sorted(_list_modules(folder), key=rank)[:_MAX_FILES]:
-        source, module = folder.read_source(path), _name_module(path.removeprefix("src/"))
+        source, module = folder.read_source(path), _path_to_module_name(path.removeprefix("src/"))
         if found := _APPLICATION.search(source):
             is_made = found[2] == "create_app"
             is_asgi = not libraries.isdisjoint(_ASGI) if is_made else found[2] != "Flask"
-            return _Server(
+            return _ServerCommand(
                 framework="" if is_made else found[2],
                 command=(_UVICORN if is_asgi else _GUNICORN).format(f"{module}:{found[1]}"),
                 needs={} if is_made or libraries else {found[2].lower(): found[2].lower()},
             )
         if factory is None and re.search(r"^def create_app\(", source, re.MULTILINE):
             if "Flask(" in source:
-                factory = _Server(framework="Flask", command=_GUNICORN.format(f"'{module}:create_app()'"))
+                factory = _ServerCommand(framework="Flask", command=_GUNICORN.format(f"'{module}:create_app()'"))
             elif "FastAPI(" in source:
-                factory = _Server(framework="FastAPI", command=_UVICORN.format(f"--factory {module}:create_app"))
+                factory = _ServerCommand(framework="FastAPI", command=_UVICORN.format(f"--factory {module}:create_app"))
     script = folder.find("main.py", "app.py", "server.py")
     return (
-        factory or _find_streamlit(folder, script, libraries) or _Server(command=f"python {script}" if script else "")
+        factory
+        or _find_streamlit(folder, script, libraries)
+        or _ServerCommand(command=f"python {script}" if script else "")
     )
 
 
-def _find_streamlit(folder: Folder, script: str, libraries: frozenset[str]) -> _Server | None:
+def _find_streamlit(folder: Folder, script: str, libraries: frozenset[str]) -> _ServerCommand | None:
     """Return the server for a Streamlit application, or None if the project is not one.
 
     `script` is the file that would run otherwise. It may start Streamlit itself, or be the real application.
@@ -235,5 +237,5 @@ def _find_streamlit(folder: Folder, script: str, libraries: frozenset[str]) -> _
     for name in (*usual, *(() if script else islice(others, _MAX_FILES))):
         if _IMPORTS_STREAMLIT.search(folder.read_source(name)):
             needs = {} if libraries else {"streamlit": "streamlit"}
-            return _Server(framework="Streamlit", command=_STREAMLIT.format(shlex.quote(name)), needs=needs)
+            return _ServerCommand(framework="Streamlit", command=_STREAMLIT.format(shlex.quote(name)), needs=needs)
     return None

@@ -16,12 +16,12 @@ from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import (
     COPY_ALL,
     DetectionInputs,
-    copy_files,
     is_plain_path,
     join_names,
+    make_copy_instructions,
     read_version_file,
 )
-from api.formats.detection.steps import SOURCES_WARNING, needs_only_copied_files, run_step
+from api.formats.detection.steps import SOURCES_WARNING, make_run_instructions, needs_only_copied_files
 
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
@@ -61,25 +61,25 @@ _INSTALLER = re.compile(r"(?:uv )?pip3? install |pipenv (?:install|sync)\b|.* --
 """Commands that install the dependencies, but not the project itself."""
 
 
-class _Metadata(Struct, frozen=True, rename="kebab"):
+class _ProjectTable(Struct, frozen=True, rename="kebab"):
     requires_python: str = ""
     dependencies: list[str] = []
     dynamic: list[str] = []
     scripts: dict[str, Any] = {}
 
 
-class _Poetry(Struct, frozen=True):
+class _PoetryTable(Struct, frozen=True):
     dependencies: dict[str, Any] = {}
     scripts: dict[str, Any] = {}
 
 
-class _Tools(Struct, frozen=True):
-    poetry: _Poetry | None = None
+class _ToolTable(Struct, frozen=True):
+    poetry: _PoetryTable | None = None
 
 
 class _PyProject(Struct, frozen=True):
-    project: _Metadata = _Metadata()
-    tool: _Tools = _Tools()
+    project: _ProjectTable = _ProjectTable()
+    tool: _ToolTable = _ToolTable()
 
 
 class _Pipfile(Struct, frozen=True):
@@ -87,7 +87,7 @@ class _Pipfile(Struct, frozen=True):
     requires: dict[str, str] = {}
 
 
-class Installation(Struct, frozen=True, kw_only=True):
+class InstallSteps(Struct, frozen=True, kw_only=True):
     """The Dockerfile steps that install a Python project's dependencies into its virtual environment.
 
     Attributes:
@@ -111,10 +111,10 @@ class Installation(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
-def install_with_pip(arguments: Iterable[str], inputs: DetectionInputs) -> list[str]:
+def make_pip_install_steps(arguments: Iterable[str], inputs: DetectionInputs) -> list[str]:
     """Return the instructions that run `pip install` with the build secrets."""
     words = ["pip", "install", *arguments]
-    return run_step(shlex.join(words), inputs) if inputs.secrets else [f"RUN {json.dumps(words)}"]
+    return make_run_instructions(shlex.join(words), inputs) if inputs.secrets else [f"RUN {json.dumps(words)}"]
 
 
 def pin_tool(manager: str, python: str) -> str:
@@ -127,7 +127,7 @@ def pin_tool(manager: str, python: str) -> str:
     return f"{name}=={version}" if version else manager
 
 
-def plan_installation(folder: Folder, inputs: DetectionInputs) -> Installation:
+def plan_installation(folder: Folder, inputs: DetectionInputs) -> InstallSteps:
     """Choose the package manager and plan the install steps. Raises DetectionError.
 
     A lock file takes precedence over requirements.txt, which is often exported from it.
@@ -151,70 +151,70 @@ def plan_installation(folder: Folder, inputs: DetectionInputs) -> Installation:
             )
         )
         command = command if folder.has(files[1]) else command.replace("--deploy", "--skip-lock")
-        if manager == "uv" and (missing := _list_unlocked(folder, declared)):
+        if manager == "uv" and (missing := _list_missing_from_uv_lock(folder, declared)):
             command = command.replace(" --frozen", "")
             warnings.append(
                 f"uv.lock lacks {join_names(missing)}, so the build updates it; run `uv lock` and commit it"
             )
-        install = run_step(f"/opt/tools/bin/{command}", inputs)
+        install = make_run_instructions(f"/opt/tools/bin/{command}", inputs)
     elif requirements:
         present, declared, is_local = _read_requirements(folder, requirements)
-        command, install = f"pip install -r {requirements}", install_with_pip(["-r", requirements], inputs)
+        command, install = f"pip install -r {requirements}", make_pip_install_steps(["-r", requirements], inputs)
     else:
         present, is_local = [], "dependencies" in pyproject.project.dynamic or (folder.has("setup.py") and not declared)
         wanted = ["."] if is_local else declared
         command, install = (
-            (f"pip install {shlex.join(wanted)}", install_with_pip(wanted, inputs)) if wanted else ("", [])
+            (f"pip install {shlex.join(wanted)}", make_pip_install_steps(wanted, inputs)) if wanted else ("", [])
         )
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
     is_locked = bool(manager) and folder.has(_MANAGERS[manager][0][1])
-    if not is_locked and (loose := [_normalise(each) for each in declared if _UNBOUNDED.fullmatch(each)]):
+    if not is_locked and (loose := [_normalise_package_name(each) for each in declared if _UNBOUNDED.fullmatch(each)]):
         warnings.append(f"{join_names(loose)}: no version is pinned, so builds get the newest, which may not work")
     if (own := inputs.build.install_command) is not None:
-        command, install = own.strip(), run_step(own, inputs, is_trusted=False)
+        command, install = own.strip(), make_run_instructions(own, inputs, is_trusted=False)
         manager = next((word for word in re.findall(r"[\w.-]+", own) if word in _MANAGERS), manager)
         if command and not (is_local or needs_only_copied_files(folder, command, _INSTALLER, present)):
             is_local = True
             warnings.append(SOURCES_WARNING)
     has_scripts = bool(pyproject.project.scripts or (poetry and poetry.scripts))
-    needs_tools = any(map(_needs_tools, declared))
-    return Installation(
+    needs_tools = any(map(_needs_compiler_or_git, declared))
+    return InstallSteps(
         manager=manager or "pip",
-        libraries=frozenset(filter(None, map(_normalise, declared))),
+        libraries=frozenset(filter(None, map(_normalise_package_name, declared))),
         command=command,
         tool=manager,
-        lines=[*([COPY_ALL] if is_local else copy_files(present)), *install],
-        after_copy=install_with_pip(["--no-deps", "--editable", "."], inputs)
+        lines=[*([COPY_ALL] if is_local else make_copy_instructions(present)), *install],
+        after_copy=make_pip_install_steps(["--no-deps", "--editable", "."], inputs)
         if has_scripts and (folder.has("Procfile") or inputs.processes)
         else [],
         needs_tools=needs_tools,
-        max_minor=None if needs_tools else min(_list_max_minors(declared), default=None),
+        max_minor=None if needs_tools else min(_list_wheel_version_limits(declared), default=None),
         warnings=warnings,
     )
 
 
-def _list_unlocked(folder: Folder, declared: list[str]) -> list[str]:
+def _list_missing_from_uv_lock(folder: Folder, declared: list[str]) -> list[str]:
     """Return the dependencies that were added after uv.lock was written. `--frozen` would leave them out."""
     locked = set(re.findall(r'^name = "([^"\n]+)"', folder.read_text("uv.lock"), re.MULTILINE))
     # The lock file omits a dependency whose marker never holds.
-    wanted = {_normalise(each) for each in declared if ";" not in each}
+    wanted = {_normalise_package_name(each) for each in declared if ";" not in each}
     return sorted(wanted - locked) if locked else []
 
 
-def _list_max_minors(requirements: list[str]) -> Iterator[int]:
+def _list_wheel_version_limits(requirements: list[str]) -> Iterator[int]:
     for requirement in requirements:
         if (pin := _PIN.match(requirement)) is not None:
-            wheels = _FIRST_WHEELS.get(_normalise(requirement), {})
+            wheels = _FIRST_WHEELS.get(_normalise_package_name(requirement), {})
             yield from (minor - 1 for minor, first in wheels.items() if tuple(map(int, pin.groups())) < first)
 
 
-def _normalise(requirement: str) -> str:
+def _normalise_package_name(requirement: str) -> str:
     found = re.match(r"[A-Za-z0-9][\w.-]*", requirement.strip())
     return re.sub(r"[_.-]+", "-", found[0]).lower() if found else ""
 
 
-def _needs_tools(requirement: str) -> bool:
-    name = _normalise(requirement)
+def _needs_compiler_or_git(requirement: str) -> bool:
+    name = _normalise_package_name(requirement)
     is_compiled = name in ("psycopg2", "mysqlclient", "uwsgi") or (name == "psycopg" and "binary" not in requirement)
     return is_compiled or "git+" in requirement or "'git':" in requirement
 
@@ -255,7 +255,7 @@ def _list_version_sources(folder: Folder) -> Iterator[tuple[str, str]]:
         )
 
 
-def choose_version(folder: Folder, max_minor: int | None) -> str:
+def choose_python_version(folder: Folder, max_minor: int | None) -> str:
     """Return the tag of the Python image. Versions up to `max_minor` are preferred. Raises DetectionError."""
     minors = sorted(_MINORS, key=lambda minor: max_minor is not None and minor > max_minor)
     place, text = next(((place, text) for place, text in _list_version_sources(folder) if text), ("", "*"))
@@ -270,7 +270,8 @@ def choose_version(folder: Folder, max_minor: int | None) -> str:
     for minor in minors:
         # The tag of a minor version means its newest release.
         if any(
-            all(_matches((3, minor, 999), each) for each in _CLAUSE.finditer(part)) for part in re.split(r"\|+", text)
+            all(_satisfies_version_clause((3, minor, 999), each) for each in _CLAUSE.finditer(part))
+            for part in re.split(r"\|+", text)
         ):
             return f"3.{minor}"
     raise DetectionError(
@@ -279,7 +280,7 @@ def choose_version(folder: Folder, max_minor: int | None) -> str:
     )
 
 
-def _matches(version: tuple[int, ...], clause: re.Match[str]) -> bool:
+def _satisfies_version_clause(version: tuple[int, ...], clause: re.Match[str]) -> bool:
     """Return whether `version` satisfies one clause of PEP 440, or of Poetry's ``^`` and ``~``."""
     sign, given = clause[1], tuple(int(part) for part in clause.group(2, 3, 4) if part)
     if sign in _ORDER:

@@ -87,14 +87,14 @@ class Recipe(Struct, frozen=True, kw_only=True):
     start_command: str | None = None
     output_folder: str | None = None
 
-    def describe_build(self) -> StackBuild:
+    def to_build_settings(self) -> StackBuild:
         """Return the recipe's values that build settings can override. Long commands are truncated."""
         names = ("install_command", "build_command", "start_command", "output_folder")
         texts: dict[str, Any] = {name: text[:4000] for name in names if (text := getattr(self, name)) is not None}
         return StackBuild(build_method=self.method, **texts)
 
 
-def choose_image(template: str, version: str, *, needs_tools: bool = False) -> str:
+def choose_base_image(template: str, version: str, *, needs_tools: bool = False) -> str:
     """Return the base image for `version`, using the full variant instead of the slim one if `needs_tools`.
 
     Slim images lack a compiler, git and the OpenSSL library.
@@ -103,7 +103,7 @@ def choose_image(template: str, version: str, *, needs_tools: bool = False) -> s
     return image.removesuffix("-slim") if needs_tools else image
 
 
-def switch_user(*folders: str) -> list[str]:
+def make_non_root_user_steps(*folders: str) -> list[str]:
     """Return the instructions that switch to a non-root user in /app. That user also owns `folders`."""
     owned = " ".join(("/app", "/home/app", *folders))
     return [
@@ -114,7 +114,7 @@ def switch_user(*folders: str) -> list[str]:
     ]
 
 
-def copy_files(names: Iterable[str], folders: Iterable[str] = ()) -> Iterator[str]:
+def make_copy_instructions(names: Iterable[str], folders: Iterable[str] = ()) -> Iterator[str]:
     """Yield the instructions that copy these files and folders to the same paths."""
     groups: dict[str, list[str]] = {}
     for name in dict.fromkeys(names):
@@ -128,7 +128,7 @@ def is_plain_path(name: str) -> bool:
     return bool(_PLAIN_PATH.fullmatch(name)) and ".." not in name.split("/")
 
 
-def make_command(script: str) -> list[str]:
+def make_shell_argv(script: str) -> list[str]:
     """Return the argv that runs a shell command. A single program is run with `exec`, so that it gets signals.
 
     Raises DetectionError.

@@ -116,7 +116,7 @@ def _list_linked_paths(page: str, link: str) -> set[str]:
 
 def list_site_files(folder: Folder, root: str) -> tuple[list[str], bool]:
     """List the files that nginx could serve, breadth first, and say whether the list is complete."""
-    if not folder.is_inside(root):
+    if not folder.exists_inside_folder(root):
         return [], not folder.has(root)
     names, waiting, ignored = list[str](), [""], folder.read_ignore_rules()
     top = "" if root == "." else f"{root}/"

@@ -32,7 +32,7 @@ _SITE_FILE = re.compile(
 _NO_CODE = ServerCode(paths=[], sources=[], patterns=[], is_complete=True)
 _MAX_REMOVED_CHARS = 50_000
 """Limit for the removal command, since a Dockerfile line may have at most 64 KiB."""
-_CONFIGURATION = r"""daemon off; pid /tmp/nginx.pid; error_log stderr; events {}
+_NGINX_CONFIG = r"""daemon off; pid /tmp/nginx.pid; error_log stderr; events {}
 http {
   include /etc/nginx/mime.types; types { text/javascript mjs; } default_type application/octet-stream;
   client_body_temp_path /tmp/body; proxy_temp_path /tmp/proxy; fastcgi_temp_path /tmp/fastcgi;
@@ -48,7 +48,7 @@ http {
 }"""
 
 
-def find_root(folder: Folder) -> str:
+def find_site_root(folder: Folder) -> str:
     """Return the folder that contains the site's index page, or ""."""
     return next((root for root in ROOTS if _has_index(folder, root)), "")
 
@@ -80,14 +80,16 @@ def _list_pages(folder: Folder, root: str) -> Iterator[str]:
             yield f"/{place}/" if place else f"/{file}"
 
 
-def choose_root(folder: Folder, inputs: DetectionInputs) -> str:
+def choose_site_root(folder: Folder, inputs: DetectionInputs) -> str:
     """Return the site's folder when the settings request a static site without a build step. Raises DetectionError."""
     if (chosen := inputs.build.output_folder) is None:
-        root, place = find_root(folder) or ("." if any(_list_pages(folder, ".")) else ""), "the usual folders"
+        root, place = find_site_root(folder) or ("." if any(_list_pages(folder, ".")) else ""), "the usual folders"
     else:
         place = posixpath.normpath(chosen)
         root = (
-            place if folder.is_inside(place) and (_has_index(folder, place) or any(_list_pages(folder, place))) else ""
+            place
+            if folder.exists_inside_folder(place) and (_has_index(folder, place) or any(_list_pages(folder, place)))
+            else ""
         )
     if not root:
         raise DetectionError(
@@ -97,15 +99,15 @@ def choose_root(folder: Folder, inputs: DetectionInputs) -> str:
     return root
 
 
-def describe_site(folder: Folder, root: str, inputs: DetectionInputs) -> Recipe:
+def make_static_site_recipe(folder: Folder, root: str, inputs: DetectionInputs) -> Recipe:
     """Return the recipe that serves the folder `root` without a build step. Raises DetectionError and OSError."""
     summary = "static site" if root == "." else f"static site in {root}/"
-    lines = make_server_stage(inputs, f"{root} /srv/site", is_single_page=False)
-    code = _find_omitted(folder, root, inputs)
+    lines = make_nginx_stage(inputs, f"{root} /srv/site", is_single_page=False)
+    code = _find_server_code_to_omit(folder, root, inputs)
     # Most sites have nothing to remove, and a step after COPY would slow down each edit.
     if code.paths or code.sources or not code.is_complete:
         lines += _remove_paths(code, "/srv/site", inputs)
-        lines.append(f"RUN {_remove_sources(code, '/srv/site')}")
+        lines.append(f"RUN {_make_source_removal_command(code, '/srv/site')}")
     return Recipe(
         method="static",
         summary=summary,
@@ -126,7 +128,7 @@ def _warn_of_missing_index(folder: Folder, root: str, inputs: DetectionInputs) -
     ]
 
 
-def describe_built_site(
+def make_built_site_recipe(
     folder: Folder, inputs: DetectionInputs, builder: Recipe, outputs: str, root: str, *, is_single_page: bool
 ) -> Recipe:
     """Return the recipe that builds a static site and serves the output. Raises DetectionError and OSError.
@@ -139,7 +141,7 @@ def describe_built_site(
     if (chosen := inputs.build.output_folder) is not None:
         outputs = posixpath.normpath(chosen)
         root = outputs if folder.has(f"{outputs}/index.html") else root
-    code = _find_omitted(folder, root, inputs)
+    code = _find_server_code_to_omit(folder, root, inputs)
     problem = (
         f"the build has left no index.html in {outputs}; name its folder with 'hivemind set web --output-folder DIR',"
         " or the command of a server with --start-command"
@@ -149,9 +151,9 @@ def describe_built_site(
         f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
         '  rm -rf "$site/node_modules" && cp -RL "$site/." ~/site'
     )
-    collect += f" && \\\n  {_remove_sources(code, '~/site')}" if code.patterns else ""
+    collect += f" && \\\n  {_make_source_removal_command(code, '~/site')}" if code.patterns else ""
     summary = f"static site, built by {builder.summary}"
-    server = make_server_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
+    server = make_nginx_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
     lines = [builder.dockerfile, collect, *_remove_paths(code, "/home/app/site", inputs), "", *server]
     return replace(
         builder,
@@ -164,7 +166,7 @@ def describe_built_site(
     )
 
 
-def _find_omitted(folder: Folder, root: str, inputs: DetectionInputs) -> ServerCode:
+def _find_server_code_to_omit(folder: Folder, root: str, inputs: DetectionInputs) -> ServerCode:
     return _NO_CODE if inputs.build.publish_server_code else find_server_code(folder, root)
 
 
@@ -179,7 +181,7 @@ def _remove_paths(code: ServerCode, site: str, inputs: DetectionInputs) -> list[
     return [f"RUN {command}"] if code.paths else []
 
 
-def _remove_sources(code: ServerCode, site: str) -> str:
+def _make_source_removal_command(code: ServerCode, site: str) -> str:
     """Return a shell command that reports and deletes files in server-side languages, including generated ones."""
     names = " -o ".join(f"-iname '{pattern}'" for pattern in code.patterns)
     return f"find {site} -type f \\( {names} \\) -exec echo warning: omitted server code: {{}} + -exec rm -f {{}} +"
@@ -192,12 +194,12 @@ def _warn_about_server_code(code: ServerCode, root: str, inputs: DetectionInputs
     return (warning,) if names else ()
 
 
-def make_server_stage(inputs: DetectionInputs, copied: str, *, is_single_page: bool) -> list[str]:
+def make_nginx_stage(inputs: DetectionInputs, copied: str, *, is_single_page: bool) -> list[str]:
     """Return the Dockerfile stage in which nginx serves the site.
 
     `copied` holds the arguments of COPY. A single-page application serves its index.html for unknown paths.
     """
-    text = _CONFIGURATION.replace("FALLBACK", "/index.html" if is_single_page else "=404")
+    text = _NGINX_CONFIG.replace("FALLBACK", "/index.html" if is_single_page else "=404")
     quoted = " \\\n  ".join(map(shlex.quote, text.split("\n")))
     return [
         f"FROM {inputs.images.static_image}",

@@ -25,7 +25,7 @@ def quote_script(script: str) -> str:
     return json.dumps(["sh", "-c", script]).replace("<<", "\\u003c\\u003c")
 
 
-def run_step(command: str, inputs: DetectionInputs, *, is_trusted: bool = True) -> list[str]:
+def make_run_instructions(command: str, inputs: DetectionInputs, *, is_trusted: bool = True) -> list[str]:
     """Return the instructions that run a shell command with the build secrets, or [] for an empty command.
 
     `is_trusted` says that Hivemind generated the command, so it needs no quoting.
@@ -48,7 +48,7 @@ def declare_arguments(inputs: DetectionInputs) -> list[str]:
     return [f"ARG {name}" for name in sorted(inputs.arguments)]
 
 
-def install_system_packages(names: Sequence[str]) -> list[str]:
+def make_apt_install_step(names: Sequence[str]) -> list[str]:
     """Return the instruction that installs Debian packages. It needs root."""
     install = f"DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends {' '.join(names)}"
     return [f"RUN apt-get update && {install} && rm -rf /var/lib/apt/lists/*"] if names else []

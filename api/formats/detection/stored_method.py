@@ -13,8 +13,8 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import BuildMethod
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.unresolved_references import OpenSecret
-from consensus.queries.stacks.stack_deploys import find_row, list_deploys
-from consensus.queries.stacks.stack_drift import list_members
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -31,10 +31,10 @@ class StoredMethods:
         """Return the method that a push must keep, or "" if the stack's files have never deployed successfully."""
         members = {
             short(spec.name): spec
-            for kind, spec in list_members(self._state, self._stack)
+            for kind, spec in list_stack_objects(self._state, self._stack)
             if kind != "network-policy" and short(spec.name) not in self._added and HOOK_LABEL not in spec.labels
         }
-        if not (members and self._has_worked(members)):
+        if not (members and self._has_deployed_or_serves(members)):
             return ""
         if (rendering := find_rendering(self._state, self._stack)) is not None and rendering.source.method:
             return rendering.source.method
@@ -44,24 +44,24 @@ class StoredMethods:
         if not any(getattr(spec, "networks", ()) for spec in members.values()):
             return "kubernetes"
         files = find_files_secret(self._state, self._stack)
-        return self._import_from_files(0 if files is None else files.version) or "compose"
+        return self._infer_method_from_files(0 if files is None else files.version) or "compose"
 
     def find_for_commit(self, commit: str) -> BuildMethod:
         """Return the method of the commit's last successful deploy; "" if that is not known."""
-        objects = next((each for hash_, each in self._list_successes() if hash_ == commit), None)
+        objects = next((each for hash_, each in self._list_successful_deploys() if hash_ == commit), None)
         if objects is None:
             return ""
         stored = "" if objects.rendering is None else objects.rendering.source.method
-        return stored or self._import_from_files(objects.files_version)
+        return stored or self._infer_method_from_files(objects.files_version)
 
-    def _list_successes(self) -> list[tuple[str, ReplacedObjects]]:
+    def _list_successful_deploys(self) -> list[tuple[str, ReplacedObjects]]:
         """Return the commit and the objects of each successful deploy, the newest first."""
         rows = [row for row in list_deploys(self._state, self._stack) if row.status is StackDeployStatus.SUCCEEDED]
         current = find_current_deploy(self._state, self._stack)
         found = [] if current is None else [(current.source.commit, current.objects)]
         return found + [(row.source.commit, row.objects) for row in reversed(rows)]
 
-    def _has_worked(self, names: Collection[str]) -> bool:
+    def _has_deployed_or_serves(self, names: Collection[str]) -> bool:
         """Return whether the stack has ever deployed successfully, or currently serves a domain.
 
         A failed first deploy is not rolled back, so part of it may be serving.
@@ -70,12 +70,14 @@ class StoredMethods:
         # Versions before 0.6.0 recorded no deploy results.
         if not list_deploys(state, stack):
             return True
-        if any(name not in self._added for _, each in self._list_successes() for name in (*each.apps, *each.jobs)):
+        if any(
+            name not in self._added for _, each in self._list_successful_deploys() for name in (*each.apps, *each.jobs)
+        ):
             return True
-        apps = filter(None, (find_row(state, "apps", stack, name) for name in names))
+        apps = filter(None, (find_row_by_name(state, "apps", stack, name) for name in names))
         return any(app.spec.routes and any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
 
-    def _import_from_files(self, version: int) -> BuildMethod:
+    def _infer_method_from_files(self, version: int) -> BuildMethod:
         """Infer the method from a version of the stored files, for deploys before 0.8.0, which stored no method.
 
         A compose file that was generated for a build starts with a marker.

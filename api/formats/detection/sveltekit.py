@@ -26,7 +26,9 @@ def list_replaced_adapters(package: Package) -> list[str]:
     libraries = package.libraries
     has_own = _NODE_ADAPTER in libraries or "@sveltejs/adapter-static" in libraries
     return (
-        [name for name in _PORTABLE_ADAPTERS if name in libraries] if _choose_version(package) and not has_own else []
+        [name for name in _PORTABLE_ADAPTERS if name in libraries]
+        if _choose_adapter_version(package) and not has_own
+        else []
     )
 
 
@@ -34,7 +36,7 @@ def make_adapter_command(package: Package) -> str:
     """Return the command that installs adapter-node under the replaced adapters' names, so no source must change."""
     # The adapter uses the project's SvelteKit as its peer dependency.
     flags = f"--prefix {_FOLDER} --legacy-peer-deps --no-audit --no-fund"
-    install = f"npm install {flags} {_NODE_ADAPTER}@{_choose_version(package)}"
+    install = f"npm install {flags} {_NODE_ADAPTER}@{_choose_adapter_version(package)}"
     links = (
         f"rm -rf node_modules/{name} && ln -s {_FOLDER}/node_modules/{_NODE_ADAPTER} node_modules/{name}"
         for name in list_replaced_adapters(package)
@@ -42,6 +44,6 @@ def make_adapter_command(package: Package) -> str:
     return " && ".join((install, *links))
 
 
-def _choose_version(package: Package) -> str:
+def _choose_adapter_version(package: Package) -> str:
     major = re.match(r"[\^~=]?([0-9]+)\b", package.libraries.get("@sveltejs/kit", ""))
     return _NODE_ADAPTER_VERSIONS.get(major[1], "") if major else ""

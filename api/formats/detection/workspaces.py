@@ -17,7 +17,7 @@ _MAX_STEPS = 20_000
 _MAX_MEMBERS = 1000
 
 
-def list_patterns(folder: Folder, declared: Any) -> list[Any]:
+def list_workspace_patterns(folder: Folder, declared: Any) -> list[Any]:
     """Return the workspace's package patterns, or [] if the project is a single package.
 
     `declared` is the `workspaces` field of package.json.
@@ -35,7 +35,7 @@ def get_patterns(declared: Any) -> list[Any]:
     return patterns if isinstance(patterns, list) else []
 
 
-def find_members(folder: Folder, patterns: list[Any]) -> list[str] | None:
+def find_member_package_files(folder: Folder, patterns: list[Any]) -> list[str] | None:
     """Return the package.json files in the build context that match `patterns`, or None if some might be missed.
 
     Exclusions are not applied, because copying a further package.json is harmless. Raises DetectionError and OSError.
@@ -55,11 +55,11 @@ def find_members(folder: Folder, patterns: list[Any]) -> list[str] | None:
         steps += 1 + len(folders)
         waiting += [(place, parts[1:])] * (first == "**")
         # As in the package managers, wildcards match neither hidden folders nor installed libraries.
-        names = (name for name in folders if name == first or _matches(name, first))
+        names = (name for name in folders if name == first or _matches_wildcard(name, first))
         waiting += [(posixpath.join(place, name), parts if first == "**" else parts[1:]) for name in names]
     ignored = folder.read_ignore_rules()
     return [name for name in sorted(found - {"package.json"}) if folder.has(name) and not ignored.ignores(name)]
 
 
-def _matches(name: str, pattern: str) -> bool:
+def _matches_wildcard(name: str, pattern: str) -> bool:
     return name[0] != "." and name != "node_modules" and fnmatchcase(name, pattern)

@@ -19,19 +19,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import plan_deletions
-from api.deploy_engine.decrypted import name_variables
+from api.deploy_engine.decrypted import assign_variable_names
 from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.desired_state import HOOK, OWNER, DesiredObjects, Owner
 from api.deploy_engine.execution import Deployed, DeployedObject
 from api.deploy_engine.notes import Note
 from api.deploy_engine.rendering import Provenance
 from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.submission import CHART, replanning
+from api.deploy_engine.submission import CHART, retry_on_stack_change
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.formats.compose.stored.renderings import load_rendering
 from api.formats.compose.stored.stored_variables import list_secret_variables
-from api.formats.helm.decrypted import add_derived_secrets, translate_step
+from api.formats.helm.decrypted import add_derived_secrets, translate_step_objects
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
 from api.formats.helm.releases import (
     ReleaseProgress,
@@ -39,12 +39,12 @@ from api.formats.helm.releases import (
     find_release_secret,
     is_in_progress,
     load_revision,
-    make_driver_id,
+    make_node_and_boot_id,
     plan_storage,
     read_progress,
 )
 from api.formats.helm.resource_policy import (
-    inherit_kept,
+    inherit_kept_objects,
     is_owned_by,
     list_objects_to_keep,
     plan_kept_secret_labels,
@@ -54,7 +54,7 @@ from api.formats.helm.secrets import plan_deletion
 from api.formats.helm.waiting import HookFailed, wait_for_hook, wait_until_ready
 from api.formats.kubernetes.contents import Contents, list_existing_contents
 from api.formats.kubernetes.manifests import Document, read_metadata, translate_manifests
-from api.formats.kubernetes.stored_contents import translate_with_stored
+from api.formats.kubernetes.stored_contents import translate_with_stored_contents
 from api.http.errors import (
     ApiError,
     Conflict,
@@ -76,17 +76,17 @@ from consensus.model.stack_rendering import StoredSource
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import data_uses
 from consensus.queries.backups.restores import find_open_restore
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 log = structlog.get_logger()
 T = TypeVar("T")
 W = TypeVar("W", bound=WorkloadSpec)
 _RETRY_S = 1.0
-_DATA = ("ConfigMap", "Secret")
+_DATA_KINDS = ("ConfigMap", "Secret")
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
 """Maps the kinds of data in a deploy plan to their state tables."""
 
@@ -147,10 +147,10 @@ class ReleaseChange:
         self._options = options
         self._unwanted = unwanted
         self._owner = Owner(OWNER, name, is_stack=call.identity.run is not None and name == namespace)
-        self._node = make_driver_id(call.state, call.deps.cluster.node_id)
+        self._node = make_node_and_boot_id(call.state, call.deps.cluster.node_id)
         self._installs = event in ("install", "upgrade", "rollback")
         if self._installs and before is not None:
-            self.revision = inherit_kept(load_revision(call, before, before.version), revision)
+            self.revision = inherit_kept_objects(load_revision(call, before, before.version), revision)
         self.number = 1 if before is None else before.version + self._installs
         first, last = ("test", "") if event == "test" else (f"pre-{event}", f"post-{event}")
         self._hooks_before = list(group_hooks(revision.objects, first)) if options.hooks else []
@@ -178,13 +178,13 @@ class ReleaseChange:
         existing = list_existing_contents(self._call.state, self.namespace)
         read = partial(translate_manifests, namespace=self.namespace, existing=existing)
         for documents in (*before, objects, *after):
-            notes += translate_step(self.revision, [*data, *documents], read).notes
-            data += [each for each in documents if each["kind"] in _DATA]
+            notes += translate_step_objects(self.revision, [*data, *documents], read).notes
+            data += [each for each in documents if each["kind"] in _DATA_KINDS]
         places = Counter(f"{each['kind']} {getattr(read_metadata(each), 'name', '')}" for each in objects)
         notes += [Note(place, "occurs twice", refused=True) for place, number in places.items() if number > 1]
         refusals = dict.fromkeys(str(note) for note in notes if note.refused)
         if refusals:
-            raise InvalidRequest("; ".join([*refusals, *self._hints]))
+            raise InvalidRequest("; ".join([*refusals, *self._error_hints]))
         self.warnings = list(dict.fromkeys(map(str, notes)))
         if (restore := find_open_restore(self._call.state, self.namespace)) is not None and not restore.is_swapped:
             self.warnings.append(f"restore {restore.number} of namespace {self.namespace} may replace this change")
@@ -204,13 +204,13 @@ class ReleaseChange:
             try:
                 await rehearse()
             except (PermissionDenied, UnresolvedReference) as error:
-                raise type(error)("; ".join([error.message, *self._hints])) from None
+                raise type(error)("; ".join([error.message, *self._error_hints])) from None
             except ApiError as error:
                 # An earlier step may create what is missing. Otherwise, the step itself reports the error.
                 log.debug("a step cannot be rehearsed", release=self.name, error=error.message)
 
     @property
-    def _hints(self) -> list[str]:
+    def _error_hints(self) -> list[str]:
         return ["hooks can be left out: --no-hooks, or `no_hooks` in the query"] if self._event == "delete" else []
 
     async def _dry_run_hooks(self, group: Sequence[Hook]) -> Deployed:
@@ -219,8 +219,10 @@ class ReleaseChange:
         return await self._deploy(self._call, hooks, dry_run=True, follows_hooks=True)
 
     async def _dry_run_objects(self) -> Deployed:
-        plan = partial(self._deploy, self._call, dry_run=True, more=self._plan_record(self._make_final_progress()))
-        return await plan(self._list_objects(), prune=True, follows_hooks=bool(self._hooks_before))
+        plan = partial(
+            self._deploy, self._call, dry_run=True, more=self._plan_progress_write(self._make_final_progress())
+        )
+        return await plan(self._list_non_hook_objects(), prune=True, follows_hooks=bool(self._hooks_before))
 
     async def run(self) -> None:
         """Run all steps. On failure, set `error` instead of raising."""
@@ -228,11 +230,11 @@ class ReleaseChange:
             await self._run()
         except HookFailed as failure:
             self.error = Conflict(f"{self._event} of release {self.name!r}: {failure}")
-            await self._fail(str(failure), failure.hook)
+            await self._record_failure(str(failure), failure.hook)
         except Exception as error:
             self.error = translate(error)
             if self.begun.is_set():
-                await self._fail(self.error.message)
+                await self._record_failure(self.error.message)
         finally:
             self.done.set()
             self.begun.set()
@@ -242,13 +244,13 @@ class ReleaseChange:
         if self._event == "test":
             await self._finish(finished)
             return
-        await self._change_objects(finished)
+        await self._apply_or_delete_objects(finished)
         if not self._hooks_after:
             return
         if self._options.wait:
             apps = [
-                find_or_make_key(map_namespaces(self._call.state, "apps"), self.namespace, name)
-                for name in self._list_owned().apps
+                find_or_make_key(make_namespace_lookup(self._call.state, "apps"), self.namespace, name)
+                for name in self._list_owned_workloads().apps
             ]
             await wait_until_ready(self._call.deps, apps, self._options.hook_timeout_s)
         try:
@@ -275,7 +277,7 @@ class ReleaseChange:
             progress = self._make_pending_progress(f"hook {names}")
 
             async def create(call: Call, wanted: DesiredObjects = wanted, progress: ReleaseProgress = progress) -> None:
-                await self._deploy(call, wanted, more=self._plan_record(progress))
+                await self._deploy(call, wanted, more=self._plan_progress_write(progress))
 
             await self._run_step(progress, create)
             for hook in group:
@@ -307,7 +309,7 @@ class ReleaseChange:
     _is_removed = False
     """Whether the release's apps have already been deleted."""
 
-    async def _change_objects(self, finished: Sequence[Hook]) -> None:
+    async def _apply_or_delete_objects(self, finished: Sequence[Hook]) -> None:
         """Create, update and delete the objects of the release."""
         progress = self._make_pending_progress("its hooks") if self._hooks_after else self._make_final_progress()
         if self._event == "delete":
@@ -315,7 +317,7 @@ class ReleaseChange:
             async def remove(call: Call) -> None:
                 # Hooks after the deletion may need data of the release.
                 with_data = not self._hooks_after
-                more = self._plan_removal(call.state) if with_data else self._plan_record(progress)
+                more = self._plan_removal(call.state) if with_data else self._plan_progress_write(progress)
                 self.objects = await delete(
                     call, self.namespace, await self._list_objects_to_delete(with_data=with_data), more=more
                 )
@@ -323,13 +325,16 @@ class ReleaseChange:
             await self._run_step(progress, remove)
             self._is_removed = True
             return
-        wanted = self._list_objects()
+        wanted = self._list_non_hook_objects()
 
         async def install(call: Call) -> None:
             state = call.state
-            more = {**self._plan_hook_deletion(finished, "hook-succeeded", wanted), **self._plan_record(progress)}
+            more = {
+                **self._plan_hook_deletion(finished, "hook-succeeded", wanted),
+                **self._plan_progress_write(progress),
+            }
             deploy_objects = partial(self._deploy, call, wanted, prune=True, more=more, submission=CHART)
-            done = await replanning(call, self.namespace, deploy_objects)
+            done = await retry_on_stack_change(call, self.namespace, deploy_objects)
             self.objects = done.objects
             self.warnings = list(
                 dict.fromkeys([*self.warnings, *done.warnings, *self._warn_about_overwritten_data(state)])
@@ -349,12 +354,12 @@ class ReleaseChange:
                 unwanted = await self._list_objects_to_delete(with_data=True, kept=kept)
                 await delete(call, self.namespace, unwanted, more=self._plan_removal(call.state))
                 return
-            more = {**self._plan_hook_deletion(finished, "hook-succeeded"), **self._plan_record(progress)}
+            more = {**self._plan_hook_deletion(finished, "hook-succeeded"), **self._plan_progress_write(progress)}
             await run_atomically(call, list(more.values()), titles=list(more))
 
         await self._run_step(progress, end)
 
-    async def _fail(self, message: str, hook: Hook | None = None) -> None:
+    async def _record_failure(self, message: str, hook: Hook | None = None) -> None:
         """Record the change as failed. The objects are not rolled back."""
         progress = replace(self._present if not self._installs else self._make_pending_progress(""), change="", node="")
         progress = replace(progress, message=message, status="failed" if self._is_removed else progress.status)
@@ -363,7 +368,7 @@ class ReleaseChange:
             more = {
                 **self._plan_hook_deletion(self._succeeded, "hook-succeeded"),
                 **self._plan_hook_deletion([hook] if hook is not None else [], "hook-failed"),
-                **self._plan_record(progress),
+                **self._plan_progress_write(progress),
             }
             await run_atomically(call, list(more.values()), titles=list(more))
 
@@ -381,7 +386,7 @@ class ReleaseChange:
         goes_on = self.begun.is_set()
         while True:
             try:
-                await work(self._make_next_call())
+                await work(self._make_guarded_call())
             except Exception as error:
                 problem = translate(error)
             else:
@@ -400,12 +405,12 @@ class ReleaseChange:
                 return
 
     def _is_stored(self, progress: ReleaseProgress) -> bool:
-        secret = self._find_secret(self._call.state)
+        secret = self._find_release_secret(self._call.state)
         return self._event == "delete" if secret is None else read_progress(secret) == progress
 
-    def _make_next_call(self) -> Call:
+    def _make_guarded_call(self) -> Call:
         """Return the request context for the next step, guarded so that it fails if another change came first."""
-        secret = self._find_secret(self._call.state) if self.begun.is_set() else self._before
+        secret = self._find_release_secret(self._call.state) if self.begun.is_set() else self._before
         if secret is None:
             if self.begun.is_set():
                 raise Conflict(f"release {self.name!r} was deleted meanwhile")
@@ -413,11 +418,13 @@ class ReleaseChange:
         progress = read_progress(secret)
         if self.begun.is_set() and (progress.change, progress.node) != (self._event, self._node):
             raise Conflict(f"release {self.name!r} was changed by another request meanwhile")
-        return self._call.add_guard(Guard("secrets", secret.name, digest_row(secret)), is_first=not self.begun.is_set())
+        return self._call.copy_with_guard(
+            Guard("secrets", secret.name, digest_row(secret)), is_first=not self.begun.is_set()
+        )
 
     # -- helpers for the steps
 
-    def _find_secret(self, state: State) -> Secret | None:
+    def _find_release_secret(self, state: State) -> Secret | None:
         return find_release_secret(state, self.namespace, self.name)
 
     def _make_pending_progress(self, at: str) -> ReleaseProgress:
@@ -426,47 +433,51 @@ class ReleaseChange:
         message = f"node {node} stopped during the {self._event}, at {at}"
         if self._installs:
             return ReleaseProgress(
-                status="failed", change=self._event, node=self._node, failed=self._failed_before, message=message
+                status="failed",
+                change=self._event,
+                node=self._node,
+                failed=self._earlier_failed_revisions,
+                message=message,
             )
         return replace(self._present, change=self._event, node=self._node, message=message)
 
     def _make_final_progress(self) -> ReleaseProgress:
         if self._installs:
-            return ReleaseProgress(failed=self._failed_before)
+            return ReleaseProgress(failed=self._earlier_failed_revisions)
         return replace(self._present, change="", node="", message="")
 
     @property
-    def _failed_before(self) -> frozenset[int]:
+    def _earlier_failed_revisions(self) -> frozenset[int]:
         return frozenset() if self._before is None else self._present.next(self._before.version).failed
 
     async def _deploy(self, call: Call, wanted: DesiredObjects, **options: Any) -> Deployed:
-        decrypted = name_variables(self.revision.decrypted, self.name)
+        decrypted = assign_variable_names(self.revision.decrypted, self.name)
         variables = [*decrypted.items(), *list_secret_variables(call, self.namespace)]
         if call.identity.run is not None and options.get("prune"):
             source = StoredSource(method="helm", variables=load_settings(call, self.namespace).file_variables)
             options["provenance"] = Provenance(source=source, previous=await load_rendering(call, self.namespace))
         return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
 
-    def _plan_record(self, progress: ReleaseProgress) -> dict[str, Operation]:
-        secret = self._find_secret(self._call.state)
+    def _plan_progress_write(self, progress: ReleaseProgress) -> dict[str, Operation]:
+        secret = self._find_release_secret(self._call.state)
         is_new = self._installs and not self.begun.is_set()
         stored = plan_storage(secret, self.namespace, self.name, self.revision, progress, is_new=is_new)
         return {f"release {self.name}": stored}
 
     def _plan_removal(self, state: State) -> dict[str, Operation]:
-        secret = self._find_secret(state)
-        marks = plan_kept_secret_labels(state, self.namespace, self.name, self._list_kept().secrets)
+        secret = self._find_release_secret(state)
+        marks = plan_kept_secret_labels(state, self.namespace, self.name, self._list_kept_objects().secrets)
         return marks if secret is None else {**marks, f"release {self.name}": plan_deletion(secret)}
 
-    def _list_kept(self) -> DesiredObjects:
+    def _list_kept_objects(self) -> DesiredObjects:
         """Return the objects that are kept when the release is deleted."""
         return self._translate(list_objects_to_keep(self._unwanted))
 
     def _translate_to_deploy(self, documents: Sequence[Document]) -> DesiredObjects:
         def read(chosen: Sequence[Document]) -> DesiredObjects:
-            return translate_with_stored(self._call, self.namespace, partial(self._translate, chosen))
+            return translate_with_stored_contents(self._call, self.namespace, partial(self._translate, chosen))
 
-        return translate_step(self.revision, documents, read)
+        return translate_step_objects(self.revision, documents, read)
 
     def _translate(self, documents: Iterable[Document], existing: Contents | None = None) -> DesiredObjects:
         if existing is None:
@@ -475,9 +486,9 @@ class ReleaseChange:
         # This also applies to a manual rollback, which would otherwise remove the apps from their stack.
         if self.name == self.namespace and find_stack_pipeline(self._call.state, self.name) is not None:
             wanted = wanted.add_labels({LABEL: self.namespace})
-        return wanted.label_contents({OWNER: self.name})
+        return wanted.label_secrets_and_configs({OWNER: self.name})
 
-    def _list_objects(self) -> DesiredObjects:
+    def _list_non_hook_objects(self) -> DesiredObjects:
         """Return the objects that the revision installs, excluding hooks."""
         kept = self._translate(self.revision.kept)
         kinds = {"app": kept.apps, "job": kept.jobs, "network-policy": kept.policies}
@@ -488,25 +499,25 @@ class ReleaseChange:
 
     def _select_owned_objects(self, wanted: DesiredObjects) -> DesiredObjects:
         """Return the objects of `wanted` that the release created."""
-        release = self._find_secret(self._call.state)
+        release = self._find_release_secret(self._call.state)
         return self._translate([]) if release is None else select_owned_objects(self._call.state, release, wanted)
 
     def _warn_about_overwritten_data(self, before: State) -> Iterator[str]:
         """Warn about each secret or config file that the change updated but that does not belong to this release."""
-        release = self._find_secret(before)
+        release = self._find_release_secret(before)
         for each in self.objects:
             if each.change == "update" and (table := _TABLES.get(each.kind)):
                 row = getattr(before, table).get(
-                    find_or_make_key(map_namespaces(before, table), self.namespace, each.name)
+                    find_or_make_key(make_namespace_lookup(before, table), self.namespace, each.name)
                 )
                 if row is not None and (release is None or not is_owned_by(row, release)):
                     yield f"{each.kind} {each.name}: not from this release; its earlier value is version {row.version}"
 
-    def _list_owned(self) -> DesiredObjects:
+    def _list_owned_workloads(self) -> DesiredObjects:
         """Return the apps and jobs that have the label of the release."""
 
         def map_specs(table: str) -> dict[str, Any]:
-            rows = list_labelled(self._call.state, table, self.namespace, OWNER, self.name)
+            rows = list_rows_by_label(self._call.state, table, self.namespace, OWNER, self.name)
             return {short(row.name): row.spec for row in rows}
 
         apps, jobs = map_specs("apps"), map_specs("jobs")
@@ -517,7 +528,7 @@ class ReleaseChange:
 
         This excludes objects that outlive the release, and the job of the hook `kept` with its data.
         """
-        unwanted = [self._list_owned()]
+        unwanted = [self._list_owned_workloads()]
         for revision in self._unwanted:
             whole = self._translate(revision.objects)
             unwanted.append(add_derived_secrets(self._select_owned_objects(whole), whole, revision, self.name))
@@ -531,7 +542,7 @@ class ReleaseChange:
             for mount in data_uses.list_data_mounts(spec, table)
         }
 
-        staying = self._list_kept()
+        staying = self._list_kept_objects()
         for revision in self._unwanted:
             staying = add_derived_secrets(staying, staying, revision, self.name)
 
@@ -564,14 +575,14 @@ class ReleaseChange:
             else []
         )
         own = {
-            find_or_make_key(map_namespaces(state, "jobs"), self.namespace, each.name)
+            find_or_make_key(make_namespace_lookup(state, "jobs"), self.namespace, each.name)
             for each in planned
             if each.kind == "job"
         }
         specs = [] if wanted is None else [*wanted.apps.values(), *wanted.jobs.values()]
 
         def is_used(name: str, table: str) -> bool:
-            key = find_or_make_key(map_namespaces(state, table), self.namespace, name)
+            key = find_or_make_key(make_namespace_lookup(state, table), self.namespace, name)
             return not own.issuperset(data_uses.list_users(state, table, key)) or any(
                 mount.name == name for spec in specs for mount in data_uses.list_data_mounts(spec, table)
             )

@@ -6,16 +6,16 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from api.deploy_engine.decrypted import name_variables
+from api.deploy_engine.decrypted import assign_variable_names
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.substitutions import conceal
+from api.deploy_engine.substitutions import hide_secret_values
 from api.formats.helm.releases import Revision
-from api.formats.helm.secret_redaction import select_contained
+from api.formats.helm.secret_redaction import select_secrets_occurring_in
 from api.formats.kubernetes.manifests import Document, read_metadata
 from consensus.queries.apps.data_uses import list_data_mounts
 
 
-def translate_step(
+def translate_step_objects(
     revision: Revision, documents: Sequence[Document], translate: Callable[[Sequence[Document]], DesiredObjects]
 ) -> DesiredObjects:
     """Translate one step's objects, plus any ConfigMaps with decrypted values that they use from other steps.
@@ -29,7 +29,9 @@ def translate_step(
     if not (texts := revision.decrypted_texts):
         return translate(documents)
     own, maps = map_config_maps(documents), map_config_maps(revision.objects)
-    borrowed = [each for name, each in maps.items() if name not in own and select_contained(texts, each.get("data"))]
+    borrowed = [
+        each for name, each in maps.items() if name not in own and select_secrets_occurring_in(texts, each.get("data"))
+    ]
     wanted = translate([*borrowed, *documents])
     mounted = {mount.name for spec in wanted.workloads for mount in list_data_mounts(spec, "config_files")}
     unused = translate(borrowed).configs.keys() - mounted
@@ -43,6 +45,6 @@ def add_derived_secrets(
 
     `whole` holds all objects of that deploy.
     """
-    secrets = conceal(whole, list(name_variables(revision.decrypted, release).items())).secrets
+    secrets = hide_secret_values(whole, list(assign_variable_names(revision.decrypted, release).items())).secrets
     derived = {name: each for name, each in secrets.items() if name not in whole.secrets}
     return replace(wanted, secrets={**wanted.secrets, **derived})

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.formats.kubernetes.manifests import Document, read_metadata
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 
 _HOOK, _WEIGHT, _POLICY = "helm.sh/hook", "helm.sh/hook-weight", "helm.sh/hook-delete-policy"
 EVENTS = (
@@ -54,7 +54,7 @@ def is_hook(document: Document) -> bool:
 def list_hooks(objects: Iterable[Document], events: Collection[str] = EVENTS) -> list[Hook]:
     """Return the hooks of any of `events`, in the order in which they are created: by weight, kind and name."""
     found = [hook for document in objects if is_hook(document) if (hook := _read_hook(document)).events]
-    return sorted((hook for hook in found if set(hook.events) & set(events)), key=_rank)
+    return sorted((hook for hook in found if set(hook.events) & set(events)), key=_hook_sort_key)
 
 
 def group_hooks(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
@@ -76,24 +76,24 @@ def _read_annotations(document: Document) -> Mapping[str, Any]:
 
 def _read_hook(document: Document) -> Hook:
     annotations = _read_annotations(document)
-    named = [_OLD_NAMES.get(name, name) for name in _split_words(annotations[_HOOK])]
+    named = [_OLD_NAMES.get(name, name) for name in _split_comma_list(annotations[_HOOK])]
     weight = str(annotations.get(_WEIGHT) or 0).strip()
     return Hook(
         name=str(document["metadata"].get("name", "")),
         kind=document["kind"],
         events=tuple(name for name in named if name in EVENTS),
         # As in Helm, a non-numeric weight counts as 0.
-        weight=int(weight) if is_count(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
-        policies=frozenset(_split_words(annotations.get(_POLICY) or "before-hook-creation")),
+        weight=int(weight) if is_unsigned_integer(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
+        policies=frozenset(_split_comma_list(annotations.get(_POLICY) or "before-hook-creation")),
         document=_convert_to_job(document) if document["kind"] == "Pod" else document,
     )
 
 
-def _split_words(text: object) -> list[str]:
+def _split_comma_list(text: object) -> list[str]:
     return [word for part in str(text).split(",") if (word := part.strip().lower())]
 
 
-def _rank(hook: Hook) -> tuple[int, int, str, str]:
+def _hook_sort_key(hook: Hook) -> tuple[int, int, str, str]:
     number = _ORDER.index(hook.kind) if hook.kind in _ORDER else len(_ORDER)
     return hook.weight, number, hook.kind, hook.name
 

@@ -17,7 +17,7 @@ MIN_SUBSTRING_LENGTH = 8
 """The minimum length for substring matches. A shorter string may occur inside another by chance."""
 
 
-def hide_in_text(text: str, secrets: Collection[str]) -> str:
+def mask_secrets_in_text(text: str, secrets: Collection[str]) -> str:
     """Mask `secrets` in `text`, including their base64 forms. A short secret is masked only as a whole word."""
     spellings = {form for each in secrets for form in (each, base64.b64encode(each.encode()).decode())}
     patterns = [
@@ -28,18 +28,19 @@ def hide_in_text(text: str, secrets: Collection[str]) -> str:
     return re.sub("|".join(patterns), HIDDEN, text) if patterns else text
 
 
-def hide_everywhere(value: Any, secrets: Collection[str], *, whole: bool = False) -> Any:
+def mask_secrets_in_document(value: Any, secrets: Collection[str], *, whole: bool = False) -> Any:
     """Mask `secrets` in all strings of a document.
 
-    With `whole`, a string that contains a secret is replaced entirely, so that `restore_hidden` can restore it.
+    With `whole`, a string that contains a secret is replaced entirely, so that `restore_redacted_values` can restore
+    it.
     """
     if isinstance(value, dict):
-        return {key: hide_everywhere(item, secrets, whole=whole) for key, item in value.items()}
+        return {key: mask_secrets_in_document(item, secrets, whole=whole) for key, item in value.items()}
     if isinstance(value, list):
-        return [hide_everywhere(item, secrets, whole=whole) for item in value]
+        return [mask_secrets_in_document(item, secrets, whole=whole) for item in value]
     if type(value) in (int, float) and str(value) in secrets and len(str(value)) >= MIN_SECRET_DIGITS:
         return HIDDEN
     if not (secrets and isinstance(value, str)):
         return value
-    hidden = hide_in_text(value, secrets)
+    hidden = mask_secrets_in_text(value, secrets)
     return HIDDEN if whole and hidden != value else hidden

@@ -10,8 +10,8 @@ import msgspec
 import zstandard
 from msgspec import Struct
 
-from api.deploy_engine.decrypted import DecryptedValue, name_variables
-from api.deploy_engine.secret_rows import find_secret, plan_write
+from api.deploy_engine.decrypted import DecryptedValue, assign_variable_names
+from api.deploy_engine.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
@@ -20,7 +20,7 @@ from api.http.errors import NotFound
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 from consensus.model.secret import RELEASE_PREFIX, Secret
 from consensus.model.versions import HELM_KIND
 from consensus.store.state import State
@@ -57,7 +57,7 @@ class Revision(Struct, frozen=True, kw_only=True):
     @property
     def decrypted_texts(self) -> set[str]:
         """The decrypted values that responses must hide."""
-        return set(name_variables(self.decrypted).values())
+        return set(assign_variable_names(self.decrypted).values())
 
     @property
     def event(self) -> str:
@@ -94,7 +94,7 @@ def read_progress(secret: Secret) -> ReleaseProgress:
         status=labels.get("status", "deployed"),
         change=labels.get("change", ""),
         node=labels.get("node", ""),
-        failed=frozenset(map(int, filter(is_count, labels.get("failed", "").split()))),
+        failed=frozenset(map(int, filter(is_unsigned_integer, labels.get("failed", "").split()))),
         message=secret.description,
     )
 
@@ -106,7 +106,7 @@ def is_in_progress(state: State, progress: ReleaseProgress) -> bool:
     return bool(progress.change) and node is not None and (node.status, node.boot_id) == (NodeStatus.READY, boot_id)
 
 
-def make_driver_id(state: State, node_id: str) -> str:
+def make_node_and_boot_id(state: State, node_id: str) -> str:
     """Return the value of `ReleaseProgress.node` for a change that this node executes."""
     node = state.nodes.get(node_id)
     return f"{node_id}/{'' if node is None else node.boot_id}"
@@ -124,23 +124,23 @@ def read_status(state: State, secret: Secret, number: int | None = None) -> str:
         return progress.status
     if number in progress.failed:
         return "failed"
-    return "deployed" if number == find_deployed_number(secret) else "superseded"
+    return "deployed" if number == find_deployed_revision(secret) else "superseded"
 
 
-def find_deployed_number(secret: Secret) -> int:
+def find_deployed_revision(secret: Secret) -> int:
     """Return the number of the newest revision that did not fail, or of the newest revision if all failed."""
-    return next(_list_successful(secret), secret.version)
+    return next(_list_successful_revisions(secret), secret.version)
 
 
-def find_earlier_number(secret: Secret) -> int:
+def find_previous_good_revision(secret: Secret) -> int:
     """Return the number of the newest successful revision before the current one. Raises NotFound."""
-    number = next((number for number in _list_successful(secret) if number < secret.version), None)
+    number = next((number for number in _list_successful_revisions(secret) if number < secret.version), None)
     if number is None:
         raise NotFound(f"release {get_release_name(secret)!r} has no earlier revision that worked")
     return number
 
 
-def _list_successful(secret: Secret) -> Iterator[int]:
+def _list_successful_revisions(secret: Secret) -> Iterator[int]:
     """Return the revisions that did not fail, the newest first."""
     progress = read_progress(secret)
     failed = progress.failed | ({secret.version} if progress.status == "failed" else set())
@@ -183,4 +183,4 @@ def plan_storage(
     if is_new:
         value = base64.b64encode(zstandard.compress(msgspec.msgpack.encode(revision))).decode()
         content |= {"value": value, "encoding": "base64"}
-    return plan_write(before, namespace, RELEASE_PREFIX + release, content)
+    return plan_secret_write(before, namespace, RELEASE_PREFIX + release, content)

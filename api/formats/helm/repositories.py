@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.secret_rows import find_secret, plan_write
+from api.deploy_engine.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.charts.model import ChartRepository
@@ -46,7 +46,9 @@ def plan_repository_write(state: State, repository: ChartRepository) -> Operatio
         "value": msgspec.json.encode(repository).decode(),
         "labels": {HELM_KIND: "repository", "url": repository.url},
     }
-    return plan_write(find_repository_secret(state, repository.name), DEFAULT, _PREFIX + repository.name, content)
+    return plan_secret_write(
+        find_repository_secret(state, repository.name), DEFAULT, _PREFIX + repository.name, content
+    )
 
 
 def load_repository(call: Call, name: str) -> ChartRepository:

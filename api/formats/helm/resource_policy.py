@@ -14,18 +14,18 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER, DesiredObjects
-from api.deploy_engine.secret_rows import find_secret, plan_write
+from api.deploy_engine.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, Revision, get_release_name
 from api.formats.kubernetes.manifests import Document, read_metadata
 from api.specs.stored_inputs import limit_to_author_permissions
 from consensus.model.secret import Secret
-from consensus.model.versions import OBJECT, Versioned, find_object_key
-from consensus.queries.namespaces import map_namespaces
+from consensus.model.versions import OBJECT, Versioned, find_kubernetes_origin
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 T = TypeVar("T")
 _POLICY = "helm.sh/resource-policy"
@@ -35,17 +35,19 @@ _KEPT_LABEL = "hivemind.kept"
 
 def list_objects_to_keep(revisions: Iterable[Revision]) -> list[Document]:
     """Return the objects with the keep policy. If several revisions contain an object, the last one decides."""
-    newest = {_identify(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
-    return [each for each in newest.values() if _is_kept(each)]
+    newest = {_get_kind_and_name(each): each for revision in revisions for each in (*revision.kept, *revision.objects)}
+    return [each for each in newest.values() if _has_keep_policy(each)]
 
 
-def inherit_kept(previous: Revision, revision: Revision) -> Revision:
+def inherit_kept_objects(previous: Revision, revision: Revision) -> Revision:
     """Return `revision` with the keep-policy objects of `previous` that it no longer contains."""
-    present = set(map(_identify, revision.objects))
-    return replace(revision, kept=[each for each in list_objects_to_keep([previous]) if _identify(each) not in present])
+    present = set(map(_get_kind_and_name, revision.objects))
+    return replace(
+        revision, kept=[each for each in list_objects_to_keep([previous]) if _get_kind_and_name(each) not in present]
+    )
 
 
-def _identify(document: Document) -> tuple[str, str]:
+def _get_kind_and_name(document: Document) -> tuple[str, str]:
     return str(document.get("kind")), getattr(read_metadata(document), "name", "")
 
 
@@ -67,7 +69,12 @@ def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) 
 
     def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
         found = (
-            (each, getattr(state, table).get(find_or_make_key(map_namespaces(state, table), release.namespace, each)))
+            (
+                each,
+                getattr(state, table).get(
+                    find_or_make_key(make_namespace_lookup(state, table), release.namespace, each)
+                ),
+            )
             for each in rows
         )
         return {each: rows[each] for each, row in found if row is not None and is_own(row)}
@@ -84,7 +91,7 @@ def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) 
     )
 
 
-def _is_kept(document: Document) -> bool:
+def _has_keep_policy(document: Document) -> bool:
     metadata = read_metadata(document)
     annotations = (metadata.annotations if metadata is not None else None) or {}
     return str(annotations.get(_POLICY, "")).strip().lower() == "keep"
@@ -96,7 +103,9 @@ def plan_kept_secret_labels(
     """Return the operations that label kept secrets, so that `find_leftover_secrets` can find them later."""
     found = {name: secret for name in secrets if (secret := find_secret(state, namespace, name)) is not None}
     return {
-        f"secret {name}": plan_write(secret, namespace, name, {"labels": {**secret.labels, _KEPT_LABEL: release}})
+        f"secret {name}": plan_secret_write(
+            secret, namespace, name, {"labels": {**secret.labels, _KEPT_LABEL: release}}
+        )
         for name, secret in found.items()
     }
 
@@ -106,10 +115,10 @@ def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict
     if not call.identity.reach(VIEW_VALUES_PERMISSION).holds(namespace):
         return []
     found: dict[str, dict[str, str]] = {}
-    for secret in list_labelled(call.state, "secrets", namespace, _KEPT_LABEL, release):
+    for secret in list_rows_by_label(call.state, "secrets", namespace, _KEPT_LABEL, release):
         limit_to_author_permissions(call, secret, namespace)
         value = call.deps.secret_values.open(call.state, secret.name, secret.version)
-        owner, key = find_object_key(secret)
+        owner, key = find_kubernetes_origin(secret)
         found.setdefault(owner, {})[key] = base64.b64encode(value).decode()
     return [
         {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": namespace}, "data": data}

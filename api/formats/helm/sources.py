@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call, raise_for_problems
 from api.formats.helm.charts.model import ChartError, ChartRepository, ChartRequest, RenderedChart
 from api.formats.helm.charts.service import HelmCharts
 from api.formats.helm.repositories import find_repository_secret, load_repositories, load_repository
@@ -74,10 +74,10 @@ def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str
     """Return a chart's repository, and the chart's name in that repository."""
     chart = source.chart
     if source.repo is not None:
-        url = check_url(source.repo, "repo")
+        url = validate_repository_url(source.repo, "repo")
         return ChartRepository(url=url, username=source.username, password=source.password), chart
     if "://" in chart:
-        url = check_url(chart, "chart")
+        url = validate_repository_url(chart, "chart")
         place, name = (url.rpartition("/")[0], url.rpartition("/")[2]) if url.startswith("oci://") else (url, "")
         login: ChartSource | ChartRepository = source
         if source.username is None:
@@ -89,14 +89,14 @@ def _locate_chart(call: Call, source: ChartSource) -> tuple[ChartRepository, str
     return load_repository(call, name), rest
 
 
-def check_url(text: str, field: str) -> str:
+def validate_repository_url(text: str, field: str) -> str:
     """Validate and normalise a repository URL. Raises InvalidRequest."""
     url = text.strip().rstrip("/")
     if not url.startswith(("https://", "http://", "oci://")) or not url.partition("://")[2].strip("/"):
         raise InvalidRequest(
             f"{field}: expected https://, http:// or oci:// with a host, got {without_credentials(text)!r}"
         )
-    refuse_problems(url_problems(field, url.replace(" ", "%20"), ("https", "http", "oci"), login=True))
+    raise_for_problems(url_problems(field, url.replace(" ", "%20"), ("https", "http", "oci"), login=True))
     return url
 
 

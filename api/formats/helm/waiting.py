@@ -12,8 +12,8 @@ from api.http.errors import Conflict
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.task import TaskState
-from consensus.queries.apps.first_start import describe_failed_start, find_proven_at_s
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.apps.first_start import describe_failed_start, find_monitoring_end_s
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from runtime.container_access import LINES, GatewayError, truncate_log_tail
 
@@ -39,7 +39,7 @@ async def wait_for_hook(
     `started_timeout_s` is a longer timeout that applies once one of the hook's containers has started.
     """
     replica, run = deps.replica, None
-    key = find_or_make_key(map_namespaces(replica.state, "jobs"), namespace, hook.name.lower())
+    key = find_or_make_key(make_namespace_lookup(replica.state, "jobs"), namespace, hook.name.lower())
     with trio.move_on_after(timeout_s) as limit:
         while True:
             index = replica.watch.index
@@ -50,17 +50,17 @@ async def wait_for_hook(
             if run.status is JobRunStatus.SUCCEEDED:
                 return
             if run.status.finished:
-                raise HookFailed(hook, run.message or run.status.value, await _fetch_last_lines(deps, run))
+                raise HookFailed(hook, run.message or run.status.value, await _fetch_last_log_lines(deps, run))
             tasks = replica.state.list_run_tasks(run)
             if started_timeout_s > timeout_s and any(task.status.state is TaskState.RUNNING for task in tasks):
                 limit.deadline, timeout_s = limit.deadline + started_timeout_s - timeout_s, started_timeout_s
             await replica.watch.wait_past(index)
-    lines = () if run is None else await _fetch_last_lines(deps, run)
+    lines = () if run is None else await _fetch_last_log_lines(deps, run)
     waits = f" ({run.message})" if run is not None and run.message else ""
     raise HookFailed(hook, f"it has not finished after {timeout_s:g} s{waits}", lines)
 
 
-async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:
+async def _fetch_last_log_lines(deps: Deps, run: Run) -> Sequence[str]:
     """Return the last log lines of the run's latest attempt."""
     tasks = [task for task in deps.replica.state.list_run_tasks(run) if task.node_id is not None]
     if not tasks:
@@ -98,7 +98,7 @@ def _is_ready(deps: Deps, key: str) -> bool:
         return True
     if not app.rollout and (why := describe_failed_start(state, app)):
         raise Conflict(f"{short(key)} fails: {why}")
-    if now_s < find_proven_at_s(state, app, now_s, deps.deploy_watch_s):
+    if now_s < find_monitoring_end_s(state, app, now_s, deps.deploy_watch_s):
         return False
     serving = sum(task.serving for task in state.list_app_tasks(key))
     return not app.rollout and serving >= (1 if app.spec.is_global else app.spec.replicas)

@@ -40,7 +40,7 @@ _ACCESS_CONTROL_KEYWORDS = re.compile(
 """Keywords that suggest that an unknown controller's annotation enforces access control."""
 
 
-def _write_pattern(*names: str) -> str:
+def _make_name_regex(*names: str) -> str:
     """Build a regex from space-separated names, in which `*` matches any text.
 
     It is returned as a string because it is slow to compile.
@@ -48,13 +48,13 @@ def _write_pattern(*names: str) -> str:
     return "|".join(re.escape(name).replace(r"\*", ".*") for name in " ".join(names).split())
 
 
-_SILENTLY_IGNORED = _write_pattern(
+_SILENTLY_IGNORED = _make_name_regex(
     "auth-realm client-body-buffer-size proxy-buffer-size proxy-buffering proxy-buffers-number proxy-connect-timeout",
     "proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-request-buffering proxy-send-timeout",
     "session-cookie-* use-regex router.tls router.tls.certresolver router.tls.domains.*",
 )
 """Tuning annotations that are ignored without a warning."""
-_HARMLESS = _write_pattern(
+_HARMLESS = _make_name_regex(
     # ingress-nginx, and controllers that share its names
     "affinity affinity-* app-root backend-protocol connection-proxy-header cors-* custom-headers custom-http-errors",
     "default-backend disable-proxy-intercept-errors enable-access-log enable-cors enable-custom-http-errors",
@@ -153,7 +153,7 @@ def refuse(where: str, reason: str = "") -> Note:
     )
 
 
-def refuse_on_service(place: str, annotations: Mapping[str, object]) -> list[Note]:
+def check_service_annotations(place: str, annotations: Mapping[str, object]) -> list[Note]:
     """Return refusals for the annotations of a Service behind an Ingress.
 
     Some controllers also read access rules from the Service.

@@ -11,8 +11,8 @@ from msgspec import Struct
 from api.deploy_engine.desired_state import ComposeContent
 from api.formats.kubernetes.objects import KeyValueData
 from api.views.lazy_mapping import LazyMapping
-from consensus.model.namespace import name_from, short
-from consensus.model.versions import KEY, OBJECT, Versioned, encode_as_text, find_object_key, version_id
+from consensus.model.namespace import make_valid_name, short
+from consensus.model.versions import KEY, OBJECT, Versioned, encode_as_text, find_kubernetes_origin, version_id
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -20,7 +20,7 @@ Kind = Literal["ConfigMap", "Secret"]
 _TABLES: Mapping[Kind, str] = {"ConfigMap": "config_files", "Secret": "secrets"}
 
 
-class Content(Struct, frozen=True):
+class KeyContent(Struct, frozen=True):
     """The value of one key of a ConfigMap or Secret.
 
     Attributes:
@@ -35,11 +35,11 @@ class Content(Struct, frozen=True):
     is_unset: bool = False
 
 
-Contents = Mapping[tuple[Kind, str], Mapping[str, Content]]
+Contents = Mapping[tuple[Kind, str], Mapping[str, KeyContent]]
 """The keys and values of ConfigMaps and Secrets, indexed by (kind, name)."""
 
 
-def read_contents(kind: Kind, owner: str, given: KeyValueData) -> dict[str, Content]:
+def read_contents(kind: Kind, owner: str, given: KeyValueData) -> dict[str, KeyContent]:
     """Return the values of the ConfigMap or Secret named `owner`, by key. Raises ValueError for malformed base64."""
     plain = (given.data if kind == "ConfigMap" else given.string_data) or {}
     encoded = (given.binary_data if kind == "ConfigMap" else given.data) or {}
@@ -48,12 +48,12 @@ def read_contents(kind: Kind, owner: str, given: KeyValueData) -> dict[str, Cont
     return {key: _make_content(owner, key, value) for key, value in values.items()}
 
 
-def _make_content(owner: str, key: str, value: bytes) -> Content:
-    name = name_from(f"{owner}.{key}")
+def _make_content(owner: str, key: str, value: bytes) -> KeyContent:
+    name = make_valid_name(f"{owner}.{key}")
     labels: dict[str, str | None] = {OBJECT: owner, KEY: key}
     text, encoding = encode_as_text(value)
     content = ComposeContent(content=text, encoding=encoding, labels=labels)
-    return Content(name, content, text if encoding == "text" else None, is_unset=not value)
+    return KeyContent(name, content, text if encoding == "text" else None, is_unset=not value)
 
 
 def list_existing_contents(
@@ -64,7 +64,7 @@ def list_existing_contents(
     For example, ``db.password`` is a key of the Secret `db`. Rows are looked up lazily, and filtered by `keep`.
     """
 
-    def find(named: tuple[Kind, str]) -> dict[str, Content] | None:
+    def find(named: tuple[Kind, str]) -> dict[str, KeyContent] | None:
         table, found = _TABLES[named[0]], {}
         for row_key in state.find(lookups.BY_KUBERNETES_OBJECT[table], (namespace, named[1])):
             row = getattr(state, table)[row_key]
@@ -72,7 +72,7 @@ def list_existing_contents(
                 continue
             version = state.config_versions.get(version_id(row_key, row.version)) if table == "config_files" else None
             text = None if version is None else version.content.decode(errors="replace")
-            found[find_object_key(row)[1]] = Content(short(row.name), ComposeContent(), text)
+            found[find_kubernetes_origin(row)[1]] = KeyContent(short(row.name), ComposeContent(), text)
         return found or None
 
     def list_objects() -> Iterator[tuple[Kind, str]]:

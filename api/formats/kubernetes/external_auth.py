@@ -31,7 +31,7 @@ _ALWAYS_SENT = re.compile(
 """Matches the snippets in the Authelia and Authentik manuals, which only add headers that are sent anyway."""
 
 
-def take_external_auth(
+def translate_external_auth(
     place: str, given: Mapping[str, str], notes: list[Note]
 ) -> tuple[dict[str, Any], dict[str, str]]:
     """Translate `auth-url` and its related annotations into route fields, and also return the other annotations."""
@@ -53,19 +53,19 @@ def take_external_auth(
         method="POST" if method == "POST" else "HEAD" if method == "HEAD" else "GET",
         response_headers=tuple(own["auth-response-headers"].replace(",", " ").split()),
         cookies=("*",),
-        signin=_complete_signin(own["auth-signin"], own["auth-signin-redirect-param"] or "rd"),
+        signin=_add_return_url_to_signin(own["auth-signin"], own["auth-signin-redirect-param"] or "rd"),
     )
     others = {name: value for name, value in given.items() if name not in {NGINX + each for each in _NAMES}}
     if problems := list(auth.problems()):
         for field, problem in problems:
             refuse(_ANNOTATIONS[field.partition("[")[0]], problem)
         return {}, others
-    if caveat := auth.server.caveat:
+    if caveat := auth.server.external_server_warning:
         notes.append(Note(f"{place}.annotations.{NGINX}auth-url", caveat))
     return {"login": {"forward": msgspec.json.decode(msgspec.json.encode(auth))}}, others
 
 
-def _complete_signin(address: str, parameter: str) -> str | None:
+def _add_return_url_to_signin(address: str, parameter: str) -> str | None:
     """Add the client's original URL to the sign-in `address` as `parameter`, unless that is already present."""
     if not address:
         return None

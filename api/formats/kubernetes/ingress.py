@@ -14,17 +14,17 @@ from typing import Any
 
 from api.deploy_engine.notes import Note
 from api.formats.kubernetes.annotations import NGINX, check_untranslated_annotation, refuse, strip_controller_prefix
-from api.formats.kubernetes.external_auth import take_external_auth
+from api.formats.kubernetes.external_auth import translate_external_auth
 from api.formats.kubernetes.objects import IngressPath, IngressSettings
 from api.formats.route_defaults import TRAEFIK_DEFAULTS
 from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
-from consensus.model.namespace import name_from
+from consensus.model.namespace import make_valid_name
 
 VERSION = "networking.k8s.io/v1"
 """The only supported API version. Earlier ones refer to services differently, and Kubernetes 1.22 removed them."""
 Route = tuple[str, dict[str, Any]]
 """An app's name, and the fields of one of its routes."""
-Target = Callable[[str, int | str | None], tuple[str, int]]
+BackendResolver = Callable[[str, int | str | None], tuple[str, int]]
 """A function that resolves a Service and port to an app and container port. It may raise ValueError."""
 _TRAEFIK = "traefik.ingress.kubernetes.io/router."
 _SCHEMES = {"HTTP": "http", "AUTO_HTTP": "http", "HTTPS": "https", "GRPC": "h2c", "GRPCS": "https"}
@@ -49,11 +49,11 @@ _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\
 
 
 def translate_ingress(
-    place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: Target, notes: list[Note]
+    place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: BackendResolver, notes: list[Note]
 ) -> Iterator[Route]:
     """Yield the routes that the Ingress at `place` describes."""
     given = {name: str(value) for name, value in annotations.items()}
-    settings = _read_settings(place, given, notes)
+    settings = _translate_annotations(place, given, notes)
     is_for_traefik = _is_for_traefik(spec, given)
     if is_for_traefik:
         settings = {**TRAEFIK_DEFAULTS, **settings}
@@ -82,14 +82,14 @@ def translate_ingress(
         for j, path in enumerate(() if rule.http is None else rule.http.paths):
             try:
                 app, fields = _translate_route(path, given, target)
-                if _matches_any_ending(path, prefix := fields["path"], is_for_traefik=is_for_traefik):
+                if _matches_partial_segment(path, prefix := fields["path"], is_for_traefik=is_for_traefik):
                     message = f"gets {prefix} and {prefix}/…, but not {prefix}v2 as with its controller"
                     notes.append(Note(f"{where}.paths[{j}]", message))
                 if redirect is not None:
                     fields = {name: value for name, value in fields.items() if name in ("path", "exact")}
                     fields["redirect"] = redirect.for_exact_path(fields["path"]) if "exact" in fields else redirect
                 yield app, common | fields
-                yield from ((app, more) for more in _list_more_domains(rule.host, common, fields, given))
+                yield from ((app, more) for more in _list_alias_and_redirect_routes(rule.host, common, fields, given))
             except ValueError as error:
                 notes.append(Note(f"{where}.paths[{j}]", str(error), refused=True))
 
@@ -99,14 +99,14 @@ def _is_for_traefik(spec: IngressSettings, given: Mapping[str, str]) -> bool:
     return "traefik" in named if named else any(annotation.startswith("traefik.") for annotation in given)
 
 
-def _matches_any_ending(path: IngressPath, prefix: str, *, is_for_traefik: bool) -> bool:
+def _matches_partial_segment(path: IngressPath, prefix: str, *, is_for_traefik: bool) -> bool:
     """Return whether the controller would also match `/apiv2` for `/api`. Traefik does so even for type Prefix."""
     if prefix == "/" or path.path_type == "Exact" or (path.path_type == "Prefix" and not is_for_traefik):
         return False
     return (path.path or "").removeprefix(prefix) in ("", "(.*)", ".*", "/?(.*)")
 
 
-def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target) -> Route:
+def _translate_route(path: IngressPath, given: Mapping[str, str], target: BackendResolver) -> Route:
     """Return the app and the path-specific route fields for one Ingress path. Raises ValueError."""
     service = path.backend.service
     if service is None:
@@ -126,7 +126,7 @@ def _translate_route(path: IngressPath, given: Mapping[str, str], target: Target
     return app, fields
 
 
-def _list_more_domains(
+def _list_alias_and_redirect_routes(
     domain: str, common: Mapping[str, Any], fields: Mapping[str, Any], given: Mapping[str, str]
 ) -> Iterator[dict[str, Any]]:
     """Yield the extra routes that annotations add for `domain`: aliases and redirects. Raises ValueError."""
@@ -142,7 +142,7 @@ def _list_more_domains(
                 raise ValueError(f"the annotation {NGINX}app-root: expected a path and a host without *, got {root!r}")
             redirect = Redirect(to=f"{scheme}://{name}{root}", status=302, keep_path=False)
             yield {"domain": name, "exact": True, "tls": tls, "redirect": redirect}
-    if _read_flag(given, "from-to-www-redirect"):
+    if _is_annotation_true(given, "from-to-www-redirect"):
         other = domain.removeprefix("www.") if domain.startswith("www.") else f"www.{domain}"
         yield {"domain": other, "tls": tls, "redirect": f"{scheme}://{domain}"}
 
@@ -166,7 +166,7 @@ def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note])
     return None
 
 
-def _read_flag(given: Mapping[str, str], name: str) -> bool:
+def _is_annotation_true(given: Mapping[str, str], name: str) -> bool:
     return given.get(NGINX + name, "").lower() == "true"
 
 
@@ -174,9 +174,9 @@ def _forces_https(annotation: str, value: str) -> bool:
     return _ONLY_HTTPS.get(strip_controller_prefix(annotation) or "") == value.lower()
 
 
-def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
+def _translate_annotations(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
     """Return the fields that the Ingress's annotations set on all its routes."""
-    settings, others = take_external_auth(place, given, notes)
+    settings, others = translate_external_auth(place, given, notes)
     for annotation, value in others.items():
         where = f"{place}.annotations.{annotation}"
         fields = _translate_access_control(annotation, value, given)
@@ -185,7 +185,7 @@ def _read_settings(place: str, given: Mapping[str, str], notes: list[Note]) -> d
                 notes.append(refuse(where, "another annotation has a different value"))
             continue
         if annotation.startswith(NGINX):
-            fields = _translate_nginx(where, annotation.removeprefix(NGINX), value, notes)
+            fields = _translate_nginx_annotation(where, annotation.removeprefix(NGINX), value, notes)
         if fields is not None:
             settings |= fields
         elif not _forces_https(annotation, value) and (note := check_untranslated_annotation(where, annotation, value)):
@@ -201,13 +201,13 @@ def _translate_access_control(annotation: str, value: str, given: Mapping[str, s
     if name == "auth-type" and value == "basic" and given.get(f"{prefix}/auth-secret"):
         annotation, value = f"{prefix}/auth-secret", given[f"{prefix}/auth-secret"]
         if annotation.startswith(NGINX):
-            return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.auth")}
+            return {"basic_auth": make_valid_name(f"{value.rpartition('/')[2]}.auth")}
     if annotation in _BASIC_AUTH_SECRET_KEYS and value:
-        return {"basic_auth": name_from(f"{value.rpartition('/')[2]}.{_BASIC_AUTH_SECRET_KEYS[annotation]}")}
+        return {"basic_auth": make_valid_name(f"{value.rpartition('/')[2]}.{_BASIC_AUTH_SECRET_KEYS[annotation]}")}
     return None
 
 
-def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
+def _translate_nginx_annotation(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
     """Translate an ingress-nginx annotation into route fields, or return None if routes have no equivalent."""
     match name:
         case "ssl-redirect":
@@ -244,10 +244,10 @@ def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     result: dict[tuple[str, str, bool], dict[str, Any]] = {}
     for fields in routes:
         key = ascii_domain(fields["domain"]), fields.get("path", "/"), fields.get("exact", False)
-        if _count_guards(fields) > _count_guards(result.setdefault(key, fields)):
+        if _count_access_controls(fields) > _count_access_controls(result.setdefault(key, fields)):
             result[key] = fields
     return list(result.values())
 
 
-def _count_guards(fields: Mapping[str, Any]) -> int:
+def _count_access_controls(fields: Mapping[str, Any]) -> int:
     return ("basic_auth" in fields) + ("allow_from" in fields) + ("login" in fields)

@@ -12,13 +12,14 @@ from msgspec import Struct
 
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
 from api.deploy_engine.notes import Note
-from api.formats.kubernetes.annotations import refuse_on_service
-from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
+from api.formats.kubernetes.annotations import check_service_annotations
+from api.formats.kubernetes.contents import Contents, KeyContent, Kind, read_contents
 from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
 from api.formats.kubernetes.objects import (
-    Budget,
+    AutoscalerSpec,
     ClaimSettings,
     CronJobSettings,
+    DisruptionBudgetSpec,
     IngressSettings,
     KeyValueData,
     Labels,
@@ -27,7 +28,6 @@ from api.formats.kubernetes.objects import (
     Pod,
     PodTemplate,
     PolicySettings,
-    Scaling,
     ServicePortSettings,
     ServiceSettings,
     UpdateSettings,
@@ -36,21 +36,21 @@ from api.formats.kubernetes.objects import (
 from api.formats.kubernetes.pod import PodTranslator
 from api.formats.kubernetes.policies import NotCarried, translate_policy
 from api.formats.kubernetes.previous_manifests import (
-    drop_services,
-    extract_fields,
+    convert_app_to_fields,
+    drop_service_settings,
+    keep_earlier_service_ports,
     keep_routes_and_scaling,
-    keep_services,
     merge_port,
 )
-from api.formats.kubernetes.storage import make_claimed_volumes, make_share_volume
+from api.formats.kubernetes.storage import make_claimed_volumes, make_nfs_volume
 from api.formats.kubernetes.storage_classes import StorageClasses
-from api.formats.kubernetes.unsupported_fields import check_fields
+from api.formats.kubernetes.unsupported_fields import check_unsupported_fields
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
-from consensus.model.expansion import Allowance, get_allowance, limit_document, spend
+from consensus.model.expansion import Allowance, get_allowance, limit_document_expansion, spend
 from consensus.model.image_update import expand_image_updates
 from consensus.model.job import JobSpec
-from consensus.model.namespace import name_from
+from consensus.model.namespace import make_valid_name
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.schedule import convert_kubernetes_steps
 from consensus.model.volume import Volume
@@ -59,7 +59,7 @@ from consensus.model.volume_group import PolicyRequest
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
 Document = Mapping[str, Any]
-_CHECKS = ("readiness_check", "startup_check")
+_APP_ONLY_CHECKS = ("readiness_check", "startup_check")
 """Checks that are dropped for jobs, which receive no requests."""
 APPS = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Pod")
 _NO_EFFECT = "ignored: containers get no access to the cluster's API"
@@ -77,11 +77,11 @@ _VALUES_PER_ROUTE = 15
 _IMAGE_UPDATES = "hivemind.image-updates"
 
 
-@limit_document("routes and warnings")
+@limit_document_expansion("routes and warnings")
 def translate_manifests(
     documents: Iterable[Document],
     namespace: str,
-    existing: Mapping[tuple[Kind, str], Mapping[str, Content]] = {},
+    existing: Mapping[tuple[Kind, str], Mapping[str, KeyContent]] = {},
     earlier: Mapping[str, AppSpec] = {},
 ) -> DesiredObjects:
     """Translate `documents` into objects in `namespace`. The result's notes report differences from Kubernetes.
@@ -153,7 +153,7 @@ class _ManifestTranslator:
         self._notes: list[Note] = []
         self._allowance = Allowance(_EXPANSION_CAUSES)
         self._specs_allowance = Allowance(_EXPANSION_CAUSES)
-        self._contents: dict[tuple[Kind, str], dict[str, Content]] = {}
+        self._contents: dict[tuple[Kind, str], dict[str, KeyContent]] = {}
         self._labels: dict[str, Labels] = {}
         """The pod labels of each app, keyed by app name."""
         self._certificates: dict[str, PemBundle] = {}
@@ -166,8 +166,8 @@ class _ManifestTranslator:
         self._volume_policies: dict[str, PolicyRequest] = {}
 
     @cached_property
-    def _classes(self) -> StorageClasses:
-        return StorageClasses(self._list_kind("StorageClass"), self._notes)
+    def _storage_classes(self) -> StorageClasses:
+        return StorageClasses(self._list_documents_of_kind("StorageClass"), self._notes)
 
     def wanted(self) -> DesiredObjects:
         for document in self._documents:
@@ -175,32 +175,32 @@ class _ManifestTranslator:
                 self._notes.append(Note("object", "expected kind and metadata.name", refused=True))
         if self._notes:
             return self._make_result({}, {}, {}, frozenset())
-        self._documents = list(_drop_owned(self._documents))
+        self._documents = list(_drop_generated_objects(self._documents))
         for kind in ("ConfigMap", "Secret"):
-            for document in self._list_kind(kind):
-                self._read_contents(kind, document)
+            for document in self._list_documents_of_kind(kind):
+                self._read_config_map_or_secret(kind, document)
         apps: dict[str, dict[str, Any]] = {}
         unsized = set()
         for kind in APPS:
-            for document in self._list_kind(kind):
+            for document in self._list_documents_of_kind(kind):
                 workload = None if _is_one_shot_pod(document) else self._read_workload(document)
                 if workload is not None:
                     name = document["metadata"]["name"].lower()
-                    apps[name] = self._map_app(_format_place(document), name, kind, workload)
+                    apps[name] = self._map_app(_format_kind_and_name(document), name, kind, workload)
                     metadata = read_metadata(document)
                     if metadata is not None and (updates := (metadata.annotations or {}).get(_IMAGE_UPDATES)):
                         apps[name]["image_updates"] = expand_image_updates(updates)
                     self._labels[name] = apps[name]["labels"]
                     if workload.replicas is None and kind != "DaemonSet":
                         unsized.add(name)
-        others = {name: extract_fields(spec) for name, spec in self._earlier.items() if name not in apps}
+        others = {name: convert_app_to_fields(spec) for name, spec in self._earlier.items() if name not in apps}
         self._labels |= {name: dict(self._earlier[name].labels) for name in others}
-        services = {document["metadata"]["name"].lower() for document in self._list_kind("Service")}
+        services = {document["metadata"]["name"].lower() for document in self._list_documents_of_kind("Service")}
         for name, fields in others.items():
-            apps[name] = drop_services(fields, services)
+            apps[name] = drop_service_settings(fields, services)
         self._add_services(apps)
         for name in apps.keys() & self._earlier.keys() - others.keys():
-            keep_services(apps[name], self._earlier[name], services)
+            keep_earlier_service_ports(apps[name], self._earlier[name], services)
         for fields in apps.values():
             # The order must not depend on which of the Services are applied.
             fields.get("virtual_services", []).sort(key=lambda service: service["name"])
@@ -209,7 +209,7 @@ class _ManifestTranslator:
         for name in apps.keys() & self._earlier.keys() - others.keys():
             keep_routes_and_scaling(apps[name], self._earlier[name])
         apps = {name: fields for name, fields in apps.items() if fields != others.get(name)}
-        _free_domain_ports(apps, self._notes)
+        _unpublish_http_ports(apps, self._notes)
         jobs = dict(self._map_jobs())
         self._check_unsupported_kinds()
         specs = {name: self._validate(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
@@ -218,7 +218,7 @@ class _ManifestTranslator:
             {name: job for name, job in jobs.items() if job is not None},
             dict(self._map_volumes()),
             frozenset(unsized),
-            dict(self._map_policies(apps)),
+            dict(self._map_network_policies(apps)),
         )
 
     def _make_result(
@@ -250,20 +250,21 @@ class _ManifestTranslator:
             notes=tuple(self._notes),
         )
 
-    def _list_kind(self, kind: str) -> Iterator[Document]:
+    def _list_documents_of_kind(self, kind: str) -> Iterator[Document]:
         return (document for document in self._documents if document["kind"] == kind)
 
     def _read_spec(self, document: Document, kind: type[S]) -> S | None:
-        place, spec = _format_place(document), document.get("spec") or {}
+        place, spec = _format_kind_and_name(document), document.get("spec") or {}
         found = convert_or_note(spec, kind, place, self._notes)
         if found is not None:
-            self._notes += check_fields(place, spec, kind)
+            self._notes += check_unsupported_fields(place, spec, kind)
         return found
 
     def _read_specs(self, kind: str, settings: type[S]) -> dict[str, S]:
         """Return the specs of the valid objects of `kind`, keyed by name."""
         found = {
-            document["metadata"]["name"]: self._read_spec(document, settings) for document in self._list_kind(kind)
+            document["metadata"]["name"]: self._read_spec(document, settings)
+            for document in self._list_documents_of_kind(kind)
         }
         return {name: spec for name, spec in found.items() if spec is not None}
 
@@ -283,16 +284,18 @@ class _ManifestTranslator:
             self._notes += [Note(f"{place}.{path}", text, refused=True) for path, text in spec.problems()]
         return spec
 
-    def _read_contents(self, kind: str, document: Document) -> None:
+    def _read_config_map_or_secret(self, kind: str, document: Document) -> None:
         of: Kind = "Secret" if kind == "Secret" else "ConfigMap"
         keys, name = (
-            convert_or_note(document, KeyValueData, _format_place(document), self._notes),
+            convert_or_note(document, KeyValueData, _format_kind_and_name(document), self._notes),
             document["metadata"]["name"],
         )
         try:
             self._contents[of, name] = {} if keys is None else read_contents(of, name, keys)
         except ValueError as error:
-            self._notes.append(Note(_format_place(document), f"expected base64 in `data`: {error}", refused=True))
+            self._notes.append(
+                Note(_format_kind_and_name(document), f"expected base64 in `data`: {error}", refused=True)
+            )
 
     # -- apps and jobs
 
@@ -309,7 +312,7 @@ class _ManifestTranslator:
 
     def _map_app(self, place: str, name: str, kind: str, workload: Workload) -> dict[str, Any]:
         requests = {
-            claim.metadata.name: self._classes.find_request(
+            claim.metadata.name: self._storage_classes.find_volume_policy(
                 claim.spec.storage_class_name, f"{place}.volumeClaimTemplates[{claim.metadata.name}].spec"
             )
             for claim in workload.volume_claim_templates or ()
@@ -332,16 +335,19 @@ class _ManifestTranslator:
             "mode": "global" if is_global else "replicated",
             "replicas": 1 if is_global or workload.replicas is None else workload.replicas,
             **({"keep_lost": True, "stable_names": True} if stateful else {}),
-            **_update_strategy(workload, stateful=stateful or is_global),
+            **_map_update_strategy(workload, stateful=stateful or is_global),
         }
 
     def _map_jobs(self) -> Iterator[tuple[str, JobSpec | None]]:
-        for document in (*self._list_kind("Job"), *filter(_is_one_shot_pod, self._list_kind("Pod"))):
+        for document in (
+            *self._list_documents_of_kind("Job"),
+            *filter(_is_one_shot_pod, self._list_documents_of_kind("Pod")),
+        ):
             workload = self._read_workload(document)
             if workload is not None:
                 name = document["metadata"]["name"].lower()
-                yield name, self._map_job(_format_place(document), name, workload, {})
-        for document in self._list_kind("CronJob"):
+                yield name, self._map_job(_format_kind_and_name(document), name, workload, {})
+        for document in self._list_documents_of_kind("CronJob"):
             cron = self._read_spec(document, CronJobSettings)
             if cron is None:
                 continue
@@ -358,7 +364,7 @@ class _ManifestTranslator:
                 "history": {key: value for key, value in kept.items() if value is not None},
                 **{key: value for key, value in given.items() if value is not None},
             }
-            yield name, self._map_job(_format_place(document), name, cron.job_template.spec, schedule)
+            yield name, self._map_job(_format_kind_and_name(document), name, cron.job_template.spec, schedule)
 
     def _map_job(self, place: str, name: str, workload: Workload, schedule: Mapping[str, Any]) -> JobSpec | None:
         fields = self._map_pod(place, workload.template)
@@ -371,7 +377,11 @@ class _ManifestTranslator:
             "suspended": workload.suspend or None,
         }
         spec = {
-            **{key: value for key, value in fields.items() if key in JobSpec.__struct_fields__ and key not in _CHECKS},
+            **{
+                key: value
+                for key, value in fields.items()
+                if key in JobSpec.__struct_fields__ and key not in _APP_ONLY_CHECKS
+            },
             "name": name,
             "namespace": self._namespace,
             **{key: value for key, value in given.items() if value is not None},
@@ -387,7 +397,7 @@ class _ManifestTranslator:
         return [name for name, labels in self._labels.items() if selector.items() <= labels.items()]
 
     def _add_services(self, apps: Mapping[str, dict[str, Any]]) -> None:
-        for document in self._list_kind("Service"):
+        for document in self._list_documents_of_kind("Service"):
             service = self._read_spec(document, ServiceSettings)
             if service is None:
                 continue
@@ -395,9 +405,9 @@ class _ManifestTranslator:
             selected = self._select_apps(service.selector) if service.selector else []
             self._services[document["metadata"]["name"]] = selected, service
             if not selected:
-                self._notes.append(Note(_format_place(document), "selects none of the apps"))
+                self._notes.append(Note(_format_kind_and_name(document), "selects none of the apps"))
             for app in selected:
-                self._add_service(app, apps[app], name, service, _format_place(document))
+                self._add_service(app, apps[app], name, service, _format_kind_and_name(document))
 
     def _add_service(self, app: str, fields: dict[str, Any], name: str, service: ServiceSettings, place: str) -> None:
         """Add a Service's name and ports to the spec `fields` of an app that it selects."""
@@ -406,11 +416,11 @@ class _ManifestTranslator:
         self._allowance.spend(size=len(name) * len(service.ports or ()))
         announced = []
         for port in service.ports or ():
-            added = self._add_port(known, name, service, port, place)
+            added = self._add_service_port(known, name, service, port, place)
             # Other protocols are refused with the app's ports.
             if added is None or added["protocol"] not in ("tcp", "udp"):
                 continue
-            named = {"name": name_from(port.name.lower())} if port.name else {}
+            named = {"name": make_valid_name(port.name.lower())} if port.name else {}
             announced.append({"port": port.port, "protocol": added["protocol"], **named})
             if service.type == "NodePort" and "host_port" not in added:
                 self._unnumbered.setdefault(app, []).append(added | _map_traffic_policy(service))
@@ -423,7 +433,7 @@ class _ManifestTranslator:
             others = [each for each in fields.get("virtual_services", ()) if each["name"] != name]
             fields["virtual_services"] = [*others, {"name": name, "ports": announced, **options}]
 
-    def _add_port(
+    def _add_service_port(
         self, ports: _PortIndex, name: str, service: ServiceSettings, port: ServicePortSettings, place: str
     ) -> dict[str, Any] | None:
         """Add a Service port to an app's ports and return its fields, or None if its named target port is missing.
@@ -459,8 +469,8 @@ class _ManifestTranslator:
             behind.add(service)
             return self._find_backend(apps, service, port)
 
-        for document in self._list_kind("Ingress"):
-            place, metadata = _format_place(document), read_metadata(document)
+        for document in self._list_documents_of_kind("Ingress"):
+            place, metadata = _format_kind_and_name(document), read_metadata(document)
             if document.get("apiVersion") != VERSION:
                 problem = f"expected {VERSION}, got {document.get('apiVersion')!r}"
                 self._notes.append(Note(f"{place}.apiVersion", problem, refused=True))
@@ -476,10 +486,10 @@ class _ManifestTranslator:
             self._add_certificates(spec)
         for app, given in routes.items():
             apps[app]["routes"] = merge_routes(given)
-        for document in self._list_kind("Service"):
+        for document in self._list_documents_of_kind("Service"):
             metadata = read_metadata(document)
             if metadata is not None and document["metadata"]["name"] in behind:
-                self._notes += refuse_on_service(_format_place(document), metadata.annotations or {})
+                self._notes += check_service_annotations(_format_kind_and_name(document), metadata.annotations or {})
 
     def _find_backend(
         self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None
@@ -520,22 +530,24 @@ class _ManifestTranslator:
                 self._certificates[name.lower()] = PemBundle(chain=chain, key=key)
 
     def _add_budgets_and_scaling(self, apps: Mapping[str, dict[str, Any]]) -> None:
-        for document in self._list_kind("PodDisruptionBudget"):
-            budget = self._read_spec(document, Budget)
+        for document in self._list_documents_of_kind("PodDisruptionBudget"):
+            budget = self._read_spec(document, DisruptionBudgetSpec)
             for app in [] if budget is None else self._select_apps(budget.selector.match_labels):
                 if budget is not None and budget.min_available is not None:
                     apps[app]["min_available"] = budget.min_available
                 elif apps[app].get("keep_lost") and apps[app]["replicas"] > 1:
                     # Other apps need no warning, since their replacement replicas start first.
-                    self._notes.append(Note(f"{_format_place(document)}.maxUnavailable", "ignored: use minAvailable"))
-        for document in self._list_kind("HorizontalPodAutoscaler"):
-            scaling = self._read_spec(document, Scaling)
+                    self._notes.append(
+                        Note(f"{_format_kind_and_name(document)}.maxUnavailable", "ignored: use minAvailable")
+                    )
+        for document in self._list_documents_of_kind("HorizontalPodAutoscaler"):
+            scaling = self._read_spec(document, AutoscalerSpec)
             if scaling is None:
                 continue
             app, least = scaling.scale_target_ref.name.lower(), scaling.min_replicas
             if app not in apps or scaling.cpu_target is None:
                 self._notes.append(
-                    Note(_format_place(document), "expected a target of CPU use for an app", refused=True)
+                    Note(_format_kind_and_name(document), "expected a target of CPU use for an app", refused=True)
                 )
                 continue
             most = least if scaling.max_replicas is None else scaling.max_replicas
@@ -544,34 +556,36 @@ class _ManifestTranslator:
     def _map_volumes(self) -> Iterator[tuple[str, Volume]]:
         claims = self._read_specs("PersistentVolumeClaim", ClaimSettings)
         persistent = self._read_specs("PersistentVolume", PersistentVolumeSettings)
-        for claimed, request in make_claimed_volumes(self._namespace, claims, persistent, self._classes, self._notes):
+        for claimed, request in make_claimed_volumes(
+            self._namespace, claims, persistent, self._storage_classes, self._notes
+        ):
             if request is not None:
                 self._volume_policies[claimed.name] = request
             yield claimed.name, claimed
-        self._classes.warn_about_unused()
+        self._storage_classes.warn_about_unused()
         for pod in self._pods:
             for volume in pod.volumes or ():
                 if volume.nfs is not None:
-                    share = make_share_volume(self._namespace, volume.nfs)
+                    share = make_nfs_volume(self._namespace, volume.nfs)
                     yield share.name, share
 
-    def _map_policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
+    def _map_network_policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
         def port_numbers(protocol: str, name: str) -> list[int]:
             ports = (port for app in apps.values() for port in app["ports"])
             return sorted(
                 {port["container_port"] for port in ports if (port["protocol"], port.get("name")) == (protocol, name)}
             )
 
-        for document in self._list_kind("NetworkPolicy"):
+        for document in self._list_documents_of_kind("NetworkPolicy"):
             settings = self._read_spec(document, PolicySettings)
             if settings is None:
                 continue
             try:
                 fields = translate_policy(self._namespace, document["metadata"]["name"], settings, port_numbers)
             except NotCarried as error:
-                self._notes.append(Note(_format_place(document), f"ignored: {error}"))
+                self._notes.append(Note(_format_kind_and_name(document), f"ignored: {error}"))
                 continue
-            policy = self._validate(fields, NetworkPolicy, _format_place(document))
+            policy = self._validate(fields, NetworkPolicy, _format_kind_and_name(document))
             if policy is not None:
                 yield policy.name, policy
 
@@ -582,27 +596,27 @@ class _ManifestTranslator:
         known |= {"StorageClass"}
         without_token = {
             document["metadata"]["name"]
-            for document in self._list_kind("ServiceAccount")
+            for document in self._list_documents_of_kind("ServiceAccount")
             if document.get("automountServiceAccountToken") is False
         }
-        uses_api = any(_has_token(pod, without_token) for pod in self._pods)
+        uses_api = any(_mounts_api_token(pod, without_token) for pod in self._pods)
         for document in self._documents:
             kind = document["kind"]
             if kind in known:
                 continue
             if kind in _IGNORED:
-                self._notes.append(Note(_format_place(document), _IGNORED[kind]))
+                self._notes.append(Note(_format_kind_and_name(document), _IGNORED[kind]))
             elif kind in _RBAC_KINDS and not uses_api:
-                self._notes.append(Note(_format_place(document), _NO_EFFECT))
+                self._notes.append(Note(_format_kind_and_name(document), _NO_EFFECT))
             elif kind in _RBAC_KINDS:
                 self._notes.append(
-                    Note(_format_place(document), "not supported: there is no Kubernetes API", refused=True)
+                    Note(_format_kind_and_name(document), "not supported: there is no Kubernetes API", refused=True)
                 )
             else:
-                self._notes.append(Note(_format_place(document), "not supported", refused=True))
+                self._notes.append(Note(_format_kind_and_name(document), "not supported", refused=True))
 
 
-def _drop_owned(documents: Sequence[Document]) -> Iterator[Document]:
+def _drop_generated_objects(documents: Sequence[Document]) -> Iterator[Document]:
     """Drop objects that Kubernetes generated for other objects in `documents`.
 
     `kubectl get all -o yaml` prints both.
@@ -623,18 +637,18 @@ def _is_one_shot_pod(document: Document) -> bool:
     return document["kind"] == "Pod" and isinstance(spec, dict) and spec.get("restartPolicy") in ("Never", "OnFailure")
 
 
-def _has_token(pod: Pod, without_token: Collection[str]) -> bool:
+def _mounts_api_token(pod: Pod, without_token: Collection[str]) -> bool:
     """Return whether the pod would get a Kubernetes API token. Its own setting overrides its service account's."""
     if pod.automount_service_account_token is not None:
         return pod.automount_service_account_token
     return pod.service_account_name not in without_token
 
 
-def _format_place(document: Document) -> str:
+def _format_kind_and_name(document: Document) -> str:
     return f"{document['kind']} {document['metadata']['name']}"
 
 
-def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note]) -> None:
+def _unpublish_http_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note]) -> None:
     """Stop publishing ports 80 and 443 of apps that have routes, since the nodes serve the domains there.
 
     These ports come from Services of type LoadBalancer, which have their own address in Kubernetes.
@@ -652,7 +666,7 @@ def _map_traffic_policy(service: ServiceSettings) -> dict[str, Any]:
     return {"mode": "host"} if service.external_traffic_policy == "Local" else {}
 
 
-def _update_strategy(workload: Workload, *, stateful: bool) -> dict[str, Any]:
+def _map_update_strategy(workload: Workload, *, stateful: bool) -> dict[str, Any]:
     settings = workload.strategy or workload.update_strategy or UpdateSettings()
     more = {
         name: value

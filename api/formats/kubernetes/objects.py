@@ -44,17 +44,17 @@ class ResourceReference(_Object, frozen=True, kw_only=True):
     divisor: str | int | None = None
 
 
-class ValueSource(_Object, frozen=True, kw_only=True):
+class EnvVarSource(_Object, frozen=True, kw_only=True):
     field_ref: FieldReference | None = None
     resource_field_ref: ResourceReference | None = None
     config_map_key_ref: KeyReference | None = None
     secret_key_ref: KeyReference | None = None
 
 
-class Variable(_Object, frozen=True, kw_only=True):
+class EnvVar(_Object, frozen=True, kw_only=True):
     name: str
     value: Text | None = None
-    value_from: ValueSource | None = None
+    value_from: EnvVarSource | None = None
 
 
 class NamedReference(_Object, frozen=True, kw_only=True):
@@ -62,7 +62,7 @@ class NamedReference(_Object, frozen=True, kw_only=True):
     optional: bool = False
 
 
-class VariableSource(_Object, frozen=True, kw_only=True):
+class EnvFromSource(_Object, frozen=True, kw_only=True):
     prefix: str = ""
     config_map_ref: NamedReference | None = None
     secret_ref: NamedReference | None = None
@@ -97,7 +97,7 @@ class Sleep(_Object, frozen=True, kw_only=True):
     seconds: int
 
 
-class Handler(_Object, frozen=True, kw_only=True):
+class ProbeOrHookHandler(_Object, frozen=True, kw_only=True):
     exec: Exec | None = None
     http_get: HttpGet | None = None
     tcp_socket: TcpSocket | None = None
@@ -105,7 +105,7 @@ class Handler(_Object, frozen=True, kw_only=True):
     sleep: Sleep | None = None
 
 
-class Probe(Handler, frozen=True, kw_only=True):
+class Probe(ProbeOrHookHandler, frozen=True, kw_only=True):
     initial_delay_seconds: int | None = None
     period_seconds: int | None = None
     timeout_seconds: int | None = None
@@ -114,8 +114,8 @@ class Probe(Handler, frozen=True, kw_only=True):
 
 
 class Lifecycle(_Object, frozen=True, kw_only=True):
-    post_start: Handler | None = None
-    pre_stop: Handler | None = None
+    post_start: ProbeOrHookHandler | None = None
+    pre_stop: ProbeOrHookHandler | None = None
 
 
 class Sysctl(_Object, frozen=True, kw_only=True):
@@ -171,8 +171,8 @@ class Container(_Object, frozen=True, kw_only=True):
     command: list[str] | None = None
     args: list[str] | None = None
     working_dir: str | None = None
-    env: list[Variable] | None = None
-    env_from: list[VariableSource] | None = None
+    env: list[EnvVar] | None = None
+    env_from: list[EnvFromSource] | None = None
     ports: list[ContainerPort] | None = None
     resources: Limits | None = None
     volume_mounts: list[Mount] | None = None
@@ -186,7 +186,7 @@ class Container(_Object, frozen=True, kw_only=True):
     tty: bool = False
 
 
-class Item(_Object, frozen=True, kw_only=True):
+class KeyToPath(_Object, frozen=True, kw_only=True):
     key: str
     path: str
     mode: int | None = None
@@ -194,7 +194,7 @@ class Item(_Object, frozen=True, kw_only=True):
 
 class ConfigMapVolume(_Object, frozen=True, kw_only=True):
     name: str = ""
-    items: list[Item] | None = None
+    items: list[KeyToPath] | None = None
     default_mode: int | None = None
     optional: bool = False
 
@@ -204,7 +204,7 @@ class SecretVolume(_Object, frozen=True, kw_only=True):
 
     secret_name: str = ""
     name: str = ""
-    items: list[Item] | None = None
+    items: list[KeyToPath] | None = None
     default_mode: int | None = None
     optional: bool = False
 
@@ -218,7 +218,7 @@ class HostPath(_Object, frozen=True, kw_only=True):
     path: str
 
 
-class Share(_Object, frozen=True, kw_only=True):
+class NfsShare(_Object, frozen=True, kw_only=True):
     """An NFS share."""
 
     server: str
@@ -236,7 +236,7 @@ class ProjectedSource(_Object, frozen=True, kw_only=True):
     secret: SecretVolume | None = None
 
 
-class Projected(_Object, frozen=True, kw_only=True):
+class ProjectedVolume(_Object, frozen=True, kw_only=True):
     sources: list[ProjectedSource] = []
     default_mode: int | None = None
 
@@ -247,9 +247,9 @@ class PodVolume(_Object, frozen=True, kw_only=True):
     secret: SecretVolume | None = None
     empty_dir: EmptyDir | None = None
     host_path: HostPath | None = None
-    nfs: Share | None = None
+    nfs: NfsShare | None = None
     persistent_volume_claim: ClaimReference | None = None
-    projected: Projected | None = None
+    projected: ProjectedVolume | None = None
 
 
 class HostAlias(_Object, frozen=True, kw_only=True):
@@ -330,7 +330,7 @@ class ClaimSettings(_Object, frozen=True, kw_only=True):
 class PersistentVolumeSettings(_Object, frozen=True, kw_only=True):
     host_path: HostPath | None = None
     local: HostPath | None = None
-    nfs: Share | None = None
+    nfs: NfsShare | None = None
     mount_options: list[str] | None = None
     storage_class_name: str = ""
     claim_ref: NamedReference | None = None
@@ -355,7 +355,7 @@ class Selector(_Object, frozen=True, kw_only=True):
     match_labels: Labels = {}
 
 
-class Budget(_Object, frozen=True, kw_only=True):
+class DisruptionBudgetSpec(_Object, frozen=True, kw_only=True):
     """The spec of a PodDisruptionBudget."""
 
     min_available: int | str | None = None
@@ -377,7 +377,7 @@ class Metric(_Object, frozen=True, kw_only=True):
     resource: ResourceMetric | None = None
 
 
-class Scaling(_Object, frozen=True, kw_only=True):
+class AutoscalerSpec(_Object, frozen=True, kw_only=True):
     """The spec of a HorizontalPodAutoscaler."""
 
     scale_target_ref: NamedReference = NamedReference()
@@ -503,7 +503,7 @@ class LabelSelector(_Object, frozen=True, kw_only=True):
     match_expressions: list[LabelCondition] | None = None
 
 
-class AddressBlock(_Object, frozen=True, kw_only=True):
+class IpBlock(_Object, frozen=True, kw_only=True):
     cidr: str
     except_: list[str] | None = field(default=None, name="except")
 
@@ -511,7 +511,7 @@ class AddressBlock(_Object, frozen=True, kw_only=True):
 class PolicyPeer(_Object, frozen=True, kw_only=True):
     pod_selector: LabelSelector | None = None
     namespace_selector: LabelSelector | None = None
-    ip_block: AddressBlock | None = None
+    ip_block: IpBlock | None = None
 
 
 class PolicyPort(_Object, frozen=True, kw_only=True):

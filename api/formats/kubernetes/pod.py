@@ -11,12 +11,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.formats.kubernetes.contents import Content, Contents, Kind
+from api.formats.kubernetes.contents import Contents, KeyContent, Kind
 from api.formats.kubernetes.objects import (
     ConfigMapVolume,
     Container,
     ContainerPort,
-    Handler,
+    EnvVarSource,
     HttpGet,
     KeyReference,
     Labels,
@@ -25,15 +25,15 @@ from api.formats.kubernetes.objects import (
     Pod,
     PodVolume,
     Probe,
+    ProbeOrHookHandler,
     ResourceReference,
     SecretVolume,
     SecurityContext,
-    ValueSource,
 )
 from api.formats.kubernetes.quantities import parse_quantity
-from api.formats.kubernetes.storage import make_share_volume
+from api.formats.kubernetes.storage import make_nfs_volume
 from consensus.model.expansion import Allowance
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 
 _DOWNWARD_API_FIELDS = {
     "metadata.name": "name",
@@ -48,9 +48,9 @@ _LABEL = re.compile(r"metadata\.(labels|annotations)\['([^']+)'\]")
 _REFERENCE = re.compile(r"\$(?:(\$)|\(([A-Za-z_][\w.-]*)\))")
 """Matches ``$(NAME)``, or ``$$``, which Kubernetes reduces to one dollar sign anywhere."""
 _OPERATING_SYSTEM = ("kubernetes.io/os", "beta.kubernetes.io/os")
-_CHOICES = {"In": "in", "NotIn": "notin"}
+_AFFINITY_OPERATORS = {"In": "in", "NotIn": "notin"}
 _DEFAULT_MODE = 0o644
-_PULL = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
+_PULL_POLICIES = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
 
 
 class PodTranslator:
@@ -94,9 +94,9 @@ class PodTranslator:
             **self._map_container(main),
             "ports": self._map_ports([main, *early, *sides]),
             "init_containers": [
-                self._map_side(container) for container in inits if container.restart_policy != "Always"
+                self._map_side_container(container) for container in inits if container.restart_policy != "Always"
             ],
-            "sidecars": [self._map_side(container) for container in (*early, *sides)],
+            "sidecars": [self._map_side_container(container) for container in (*early, *sides)],
             "extra_hosts": {name: alias.ip for alias in pod.host_aliases or () for name in alias.hostnames},
             "tolerations": [
                 _drop_unset(key=each.key, operator=each.operator, value=each.value, effect=each.effect)
@@ -114,28 +114,30 @@ class PodTranslator:
                 priority_class=pod.priority_class_name,
             ),
         }
-        if terms := [*self._map_selected_nodes(), *self._map_required_nodes()]:
+        if terms := [*self._map_node_selector(), *self._map_required_node_affinity()]:
             fields["node_affinity"] = ", ".join(terms)
         return fields
 
-    def _map_selected_nodes(self) -> Iterator[str]:
+    def _map_node_selector(self) -> Iterator[str]:
         for name, value in (self._pod.node_selector or {}).items():
             if value and name not in _OPERATING_SYSTEM:
                 yield f"{_translate_node_label(name)}={value}"
 
-    def _map_required_nodes(self) -> Iterator[str]:
+    def _map_required_node_affinity(self) -> Iterator[str]:
         """Yield the terms of the pod's required node affinity, if Hivemind can express them."""
         affinity = self._pod.affinity
         required = None if affinity is None or affinity.node_affinity is None else affinity.node_affinity.required
         if required is None:
             return
         conditions = [each for term in required.node_selector_terms for each in term.match_expressions or ()]
-        if len(required.node_selector_terms) > 1 or any(each.operator not in _CHOICES for each in conditions):
+        if len(required.node_selector_terms) > 1 or any(
+            each.operator not in _AFFINITY_OPERATORS for each in conditions
+        ):
             self._add_note("affinity.nodeAffinity", "ignored: expected one term with In and NotIn")
             return
         for each in conditions:
             if each.key not in _OPERATING_SYSTEM:
-                yield f"{_translate_node_label(each.key)} {_CHOICES[each.operator]} ({', '.join(each.values or ())})"
+                yield f"{_translate_node_label(each.key)} {_AFFINITY_OPERATORS[each.operator]} ({', '.join(each.values or ())})"
 
     def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
         """Return the ports of all containers, which share one address.
@@ -163,7 +165,7 @@ class PodTranslator:
             ),
         }
 
-    def _map_side(self, container: Container) -> dict[str, Any]:
+    def _map_side_container(self, container: Container) -> dict[str, Any]:
         return {"name": container.name, **self._map_container(container)}
 
     def _map_container(self, container: Container) -> dict[str, Any]:
@@ -190,12 +192,12 @@ class PodTranslator:
             "resources": self._map_resources(place, container.resources),
             **self._map_gpus(f"{place}.resources", container.resources or Limits()),
             **mounts,
-            **self._map_security(f"{place}.securityContext", container.security_context or SecurityContext()),
+            **self._map_security_context(f"{place}.securityContext", container.security_context or SecurityContext()),
             **_drop_unset(
                 command=self._expand_words(f"{place}.command", container.command, env, hidden),
                 args=self._expand_words(f"{place}.args", container.args, env, hidden),
                 working_dir=container.working_dir or None,
-                pull_policy=_PULL.get(container.image_pull_policy or ""),
+                pull_policy=_PULL_POLICIES.get(container.image_pull_policy or ""),
                 stdin_open=container.stdin or container.tty,
                 **probes,
             ),
@@ -238,14 +240,14 @@ class PodTranslator:
                 elif content is not None:
                     secrets[name] = {"name": content.name, "env": name}
             else:
-                self._add_sourced_variable(f"{place}.env.{name}", name, source_of, container, env, facts)
+                self._add_value_from_variable(f"{place}.env.{name}", name, source_of, container, env, facts)
         return env, facts, list(secrets.values())
 
-    def _add_sourced_variable(
+    def _add_value_from_variable(
         self,
         place: str,
         name: str,
-        source: ValueSource,
+        source: EnvVarSource,
         container: Container,
         env: dict[str, str],
         facts: dict[str, str],
@@ -255,7 +257,7 @@ class PodTranslator:
             if content is not None and content.text is not None:
                 env[name] = content.text
         elif source.resource_field_ref is not None:
-            value = self._read_resource(place, container.resources or Limits(), source.resource_field_ref)
+            value = self._resolve_resource_field_ref(place, container.resources or Limits(), source.resource_field_ref)
             if value is not None:
                 env[name] = value
         elif source.field_ref is not None:
@@ -289,13 +291,13 @@ class PodTranslator:
 
         return _REFERENCE.sub(value, text)
 
-    def _find_keys(self, place: str, kind: Kind, name: str, optional: bool) -> Mapping[str, Content]:
+    def _find_keys(self, place: str, kind: Kind, name: str, optional: bool) -> Mapping[str, KeyContent]:
         keys = self._contents.get((kind, name))
         if keys is None and not optional:
             self._add_note(place, f"{kind} {name!r} is neither in the files nor in the namespace", refused=True)
         return keys or {}
 
-    def _find_key(self, place: str, kind: Kind, reference: KeyReference) -> Content | None:
+    def _find_key(self, place: str, kind: Kind, reference: KeyReference) -> KeyContent | None:
         content = self._find_keys(place, kind, reference.name, reference.optional).get(reference.key)
         if content is None and not reference.optional and (kind, reference.name) in self._contents:
             self._add_note(place, f"{kind} {reference.name!r} has no key {reference.key!r}", refused=True)
@@ -328,14 +330,14 @@ class PodTranslator:
             elif volume is None:
                 self._add_note(where, "the pod has no such volume", refused=True)
             elif volume.empty_dir is not None:
-                fields["scratch"].append(self._map_scratch(where, volume, mount, path))
+                fields["scratch"].append(self._map_empty_dir(where, volume, mount, path))
             elif volume.persistent_volume_claim is not None:
                 claim = {"name": volume.persistent_volume_claim.claim_name, "mount_path": path}
                 read_only = mount.read_only or volume.persistent_volume_claim.read_only
                 fields["volumes"].append({**claim, **_drop_unset(read_only=read_only, sub_path=mount.sub_path)})
             elif volume.nfs is not None:
                 read_only = mount.read_only or volume.nfs.read_only
-                share = {"name": make_share_volume("", volume.nfs).name, "mount_path": path}
+                share = {"name": make_nfs_volume("", volume.nfs).name, "mount_path": path}
                 fields["volumes"].append({**share, **_drop_unset(read_only=read_only, sub_path=mount.sub_path)})
             elif volume.host_path is not None:
                 source = posixpath.join(volume.host_path.path, mount.sub_path or "").rstrip("/") or "/"
@@ -343,19 +345,19 @@ class PodTranslator:
                     {"host_path": source, "mount_path": path, **_drop_unset(read_only=mount.read_only)}
                 )
             else:
-                for field, value in self._map_files(where, volume, mount, path):
+                for field, value in self._map_file_mounts(where, volume, mount, path):
                     fields[field].append(value)
         for field in ("secrets", "configs"):
             # If several sources have the same path, the last one wins.
             fields[field] = list({each["target"]: each for each in fields[field]}.values())
         return fields
 
-    def _map_files(
+    def _map_file_mounts(
         self, place: str, volume: PodVolume, mount: Mount, path: str
     ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the (field, value) pairs that mount a configMap, secret or projected volume at `path`."""
         files = list(self._list_files(place, volume))
-        if not files and not _is_optional(volume):
+        if not files and not _has_file_source(volume):
             self._add_note(place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
         part = posixpath.normpath(mount.sub_path or ".")
         empty, is_file = [], False
@@ -367,7 +369,7 @@ class PodTranslator:
             is_file |= relative == "."
             if not content.is_unset:
                 target = path if relative == "." else posixpath.join(path, relative)
-                yield field, {"name": content.name, "target": target, **self._map_access(mode)}
+                yield field, {"name": content.name, "target": target, **self._map_file_mode_and_group(mode)}
             elif relative == ".":
                 self._add_note(place, f"without the empty file {name}")
             else:
@@ -375,7 +377,7 @@ class PodTranslator:
         if not is_file and (empty or part == "." or any(name.startswith(f"{part}/") for _, _, name, _ in files)):
             yield "data_directories", {"mount_path": path, "empty": empty}
 
-    def _map_access(self, mode: int | None) -> dict[str, Any]:
+    def _map_file_mode_and_group(self, mode: int | None) -> dict[str, Any]:
         """Return the mode and group of a mounted file. The pod's `fsGroup` may always read it."""
         mode = _DEFAULT_MODE if mode is None else mode & 0o777
         group = (self._pod.security_context or SecurityContext()).fs_group
@@ -384,7 +386,7 @@ class PodTranslator:
         # Only a daemon running as root can set the group, so set it only where it affects who may read.
         return {"mode": f"0{mode | 0o440:03o}", **({} if mode & 0o004 else {"gid": group})}
 
-    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, Content, str, int | None]]:
+    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, KeyContent, str, int | None]]:
         """Yield (field, content, relative path, mode) for each file of a configMap, secret or projected volume."""
         sources: list[ConfigMapVolume | SecretVolume | None] = [volume.config_map, volume.secret]
         default = None
@@ -410,7 +412,7 @@ class PodTranslator:
                 elif keys and not source.optional:
                     self._add_note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
 
-    def _map_scratch(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
+    def _map_empty_dir(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
         """Translate an emptyDir mount into a scratch mount. Each subPath becomes a separate scratch directory."""
         part = re.sub(r"[^a-z0-9._-]", "-", (mount.sub_path or "").lower()).strip("._-")
         memory = volume.empty_dir is not None and volume.empty_dir.medium == "Memory"
@@ -437,13 +439,15 @@ class PodTranslator:
             "start_period": f"{probe.initial_delay_seconds or 0}s",
         }
 
-    def _map_handler(self, place: str, container: Container, handler: Handler | None) -> dict[str, Any] | None:
+    def _map_handler(
+        self, place: str, container: Container, handler: ProbeOrHookHandler | None
+    ) -> dict[str, Any] | None:
         if handler is None:
             return None
         if handler.exec is not None:
             return {"command": handler.exec.command}
         if handler.http_get is not None:
-            return {"http": _map_http(handler.http_get, container)}
+            return {"http": _map_http_get(handler.http_get, container)}
         if handler.tcp_socket is not None:
             return {"tcp": {"port": _resolve_port_number(handler.tcp_socket.port, container)}}
         if handler.grpc is not None:
@@ -488,7 +492,7 @@ class PodTranslator:
             return {}
         return {"gpus": int(count), "gpu_vendor": vendor}
 
-    def _read_resource(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
+    def _resolve_resource_field_ref(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
         """Resolve a `resourceFieldRef`, such as ``limits.cpu`` in cores or ``limits.memory`` in bytes.
 
         The value is divided by `divisor`, if given, and rounded up.
@@ -504,7 +508,7 @@ class PodTranslator:
         unit = self._parse_quantity(place, reference.divisor or 1) or 1
         return str(math.ceil(round(self._parse_quantity(place, amount) / unit, 6)))
 
-    def _map_security(self, place: str, own: SecurityContext) -> dict[str, Any]:
+    def _map_security_context(self, place: str, own: SecurityContext) -> dict[str, Any]:
         of_pod = self._pod.security_context or SecurityContext()
         user = own.run_as_user if own.run_as_user is not None else of_pod.run_as_user
         group = own.run_as_group if own.run_as_group is not None else of_pod.run_as_group
@@ -542,19 +546,19 @@ def _translate_node_label(name: str) -> str:
     )
 
 
-def _is_optional(volume: PodVolume) -> bool:
+def _has_file_source(volume: PodVolume) -> bool:
     own = (volume.config_map, volume.secret)
     return volume.projected is not None or any(source is not None for source in own)
 
 
 def _resolve_port_number(port: int | str, container: Container) -> int | str:
     """Resolve a named port of `container` to its number. An unknown name is returned unchanged."""
-    if isinstance(port, str) and is_count(port):
+    if isinstance(port, str) and is_unsigned_integer(port):
         return int(port)
     return next((each.container_port for each in container.ports or () if each.name == port), port)
 
 
-def _map_http(get: HttpGet, container: Container) -> dict[str, Any]:
+def _map_http_get(get: HttpGet, container: Container) -> dict[str, Any]:
     headers = {header.name: header.value for header in get.http_headers or ()}
     path, port = get.path if get.path.startswith("/") else f"/{get.path}", _resolve_port_number(get.port, container)
     return {

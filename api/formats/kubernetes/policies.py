@@ -8,15 +8,8 @@ from typing import Any
 
 import msgspec
 
-from api.formats.kubernetes.objects import (
-    AddressBlock,
-    LabelSelector,
-    PolicyPeer,
-    PolicyPort,
-    PolicyRule,
-    PolicySettings,
-)
-from consensus.model.namespace import name_from
+from api.formats.kubernetes.objects import IpBlock, LabelSelector, PolicyPeer, PolicyPort, PolicyRule, PolicySettings
+from consensus.model.namespace import make_valid_name
 from consensus.model.network_policy import NAMESPACE_LABEL, LabelExpression
 
 PortNumbers = Callable[[str, str], Sequence[int]]
@@ -29,7 +22,7 @@ class NotCarried(Exception):
 
 def make_policy_name(namespace: str, name: str) -> str:
     """Return the cluster-wide name for a namespace's policy, since Hivemind's policy names are not namespaced."""
-    return name_from(f"{namespace}.{name}")
+    return make_valid_name(f"{namespace}.{name}")
 
 
 def translate_policy(namespace: str, name: str, policy: PolicySettings, port_numbers: PortNumbers) -> dict[str, Any]:
@@ -71,14 +64,16 @@ def _translate_rule(place: str, rule: PolicyRule, peers_field: str, port_numbers
 
 def _translate_peers(place: str, peer: PolicyPeer) -> Iterator[Mapping[str, Any]]:
     if peer.ip_block is not None:
-        yield from ({"ip_block": block} for block in _split_blocks(f"{place}.ipBlock", peer.ip_block))
+        yield from ({"ip_block": block} for block in _subtract_excepted_ranges(f"{place}.ipBlock", peer.ip_block))
         return
     pods = {} if peer.pod_selector is None else _translate_selector(f"{place}.podSelector", peer.pod_selector)
     if peer.namespace_selector is None:
         yield {"selector": pods}
         return
     conditions = list(_translate_expressions(f"{place}.namespaceSelector", peer.namespace_selector))
-    conditions += [_is(key, value) for key, value in (peer.namespace_selector.match_labels or {}).items()]
+    conditions += [
+        _make_label_equals(key, value) for key, value in (peer.namespace_selector.match_labels or {}).items()
+    ]
     # The only label that a namespace has is its name.
     if all(each.key == NAMESPACE_LABEL or each.holds({}) for each in conditions):
         own = [each for each in conditions if each.key == NAMESPACE_LABEL]
@@ -95,7 +90,7 @@ def _select_in_namespaces(pods: dict[str, Any], conditions: list[LabelExpression
             return {**pods, "namespace": "*", **({"expressions": expressions} if expressions else {})}
 
 
-def _split_blocks(place: str, block: AddressBlock) -> Iterable[str]:
+def _subtract_excepted_ranges(place: str, block: IpBlock) -> Iterable[str]:
     """Return the ranges that make up `block` without its exceptions."""
     try:
         ranges = [ipaddress.ip_network(block.cidr, strict=False)]
@@ -125,7 +120,7 @@ def _translate_expressions(place: str, selector: LabelSelector) -> Iterator[Labe
             raise NotCarried(f"{place}.matchExpressions[{i}]: {error}") from None
 
 
-def _is(key: str, value: str | None) -> LabelExpression:
+def _make_label_equals(key: str, value: str | None) -> LabelExpression:
     return LabelExpression(key, "In", [value or ""])
 
 

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER
 from api.formats.kubernetes.ingress import translate_ingress
-from api.formats.kubernetes.objects import Budget, IngressSettings, Scaling
+from api.formats.kubernetes.objects import AutoscalerSpec, DisruptionBudgetSpec, IngressSettings
 from api.views.stack import LABEL
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.namespace import qualified, short
@@ -28,14 +28,16 @@ _SERVICE_PORT_FIELDS = ("service", "service_port", "host_port", "host_address", 
 _OWNERS = (LABEL, OWNER)
 
 
-def list_earlier_apps(state: State, namespace: str, documents: Iterable[Mapping[str, Any]]) -> dict[str, AppSpec]:
+def list_affected_existing_apps(
+    state: State, namespace: str, documents: Iterable[Mapping[str, Any]]
+) -> dict[str, AppSpec]:
     """Return the existing apps in `namespace` that `documents` may affect, keyed by name.
 
     Apps of stacks and Helm releases are omitted, since those are always deployed from their complete files.
     """
     keys = {key for document in documents for key in _list_affected_app_keys(state, namespace, document)}
     return {
-        short(key): as_written(state, find_target_spec(state, app))
+        short(key): to_user_facing_spec(state, find_target_spec(state, app))
         for key in sorted(keys)
         if (app := state.apps.get(key)) is not None
         and app.spec.namespace == namespace
@@ -61,7 +63,7 @@ def _list_affected_app_keys(state: State, namespace: str, document: Mapping[str,
     if kind == "PodDisruptionBudget" or (kind == "Service" and selector):
         labels = selector if kind == "Service" else _get_field(selector, "matchLabels")
         pairs = labels.items() if isinstance(labels, dict) else ()
-        yield from state.find_labelled_owners(namespace, (pair for pair in pairs if isinstance(pair[1], str)))
+        yield from state.find_workloads_by_labels(namespace, (pair for pair in pairs if isinstance(pair[1], str)))
     if kind in ("Service", "Ingress"):
         # The indexes reflect the apps' current specs, not the targets of rollouts in progress.
         yield from state.changing_apps
@@ -85,14 +87,14 @@ def _list_leaves(tree: object) -> Iterator[object]:
                 yield leaf
 
 
-def extract_fields(app: AppSpec) -> Fields:
+def convert_app_to_fields(app: AppSpec) -> Fields:
     """Return `app` as a dict of fields, in the form that manifest translation produces."""
     fields: Fields = msgspec.to_builtins(app)
     ports = [{"protocol": "tcp", **port} for port in fields.get("ports", ())]
     return {**fields, "ports": ports, "virtual_services": fields.get("virtual_services", [])}
 
 
-def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -> None:
+def keep_earlier_service_ports(fields: Fields, earlier: AppSpec, services: Collection[str]) -> None:
     """Copy into `fields` the ports that Services gave the `earlier` app, except for the reapplied `services`."""
     ports: list[Fields] = fields["ports"]
     kept = [msgspec.to_builtins(each) for each in earlier.virtual_services if each.name not in services]
@@ -100,7 +102,7 @@ def keep_services(fields: Fields, earlier: AppSpec, services: Collection[str]) -
     for port in earlier.ports:
         if port.service is None or port.service in services:
             continue
-        same = [each for each in ports if each["protocol"] == port.protocol and _is_same(each, port)]
+        same = [each for each in ports if each["protocol"] == port.protocol and _is_same_port(each, port)]
         number = same[0]["container_port"] if same else port.container_port
         settings = {name: value for name, value in msgspec.to_builtins(port).items() if name in _SERVICE_PORT_FIELDS}
         if port.number_in_service != number:
@@ -119,7 +121,7 @@ def merge_port(port: Fields, settings: Fields) -> None:
     port.update(settings)
 
 
-def _is_same(port: Fields, earlier: Port) -> bool:
+def _is_same_port(port: Fields, earlier: Port) -> bool:
     """Return whether two ports are the same, comparing names if both have one, as Services do."""
     if earlier.name is not None and "name" in port:
         return bool(port["name"] == earlier.name)
@@ -132,7 +134,7 @@ def keep_routes_and_scaling(fields: Fields, earlier: AppSpec) -> None:
         old.container_port: port["container_port"]
         for old in earlier.ports
         for port in fields["ports"]
-        if port["protocol"] == old.protocol == "tcp" and _is_same(port, old)
+        if port["protocol"] == old.protocol == "tcp" and _is_same_port(port, old)
     }
     routes = [replace(route, port=numbers.get(route.port, route.port)) for route in earlier.routes]
     for name, value in (("routes", routes), ("autoscale", earlier.autoscale), ("min_available", earlier.min_available)):
@@ -140,8 +142,8 @@ def keep_routes_and_scaling(fields: Fields, earlier: AppSpec) -> None:
             fields[name] = msgspec.to_builtins(value)
 
 
-def drop_services(fields: Fields, services: Collection[str]) -> Fields:
-    """Return a copy of `fields`, from `extract_fields`, without the settings that the `services` added."""
+def drop_service_settings(fields: Fields, services: Collection[str]) -> Fields:
+    """Return a copy of `fields`, from `convert_app_to_fields`, without the settings that the `services` added."""
     kept = [each for each in fields["virtual_services"] if each["name"] not in services]
     return {**fields, "ports": _drop_service_ports(fields["ports"], services), "virtual_services": kept}
 
@@ -159,7 +161,7 @@ def _drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> l
     return result
 
 
-def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
+def drop_settings_added_by(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
     """Return `app` without the settings that the Services, Ingresses, autoscalers and budgets in `documents` added.
 
     Raises msgspec.ValidationError if one of them is malformed.
@@ -172,7 +174,7 @@ def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> 
     services = {name.lower() for name, _ in specs("Service")}
     app = replace(
         app,
-        ports=msgspec.convert(_drop_service_ports(extract_fields(app)["ports"], services), list[Port]),
+        ports=msgspec.convert(_drop_service_ports(convert_app_to_fields(app)["ports"], services), list[Port]),
         virtual_services=[each for each in app.virtual_services if each.name not in services],
     )
     places = {
@@ -182,11 +184,14 @@ def drop_contributions(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> 
     }
     app = replace(app, routes=[each for each in app.routes if (each.domain, each.path, each.exact) not in places])
     scaled = {
-        msgspec.convert(spec, Scaling).scale_target_ref.name.lower() for _, spec in specs("HorizontalPodAutoscaler")
+        msgspec.convert(spec, AutoscalerSpec).scale_target_ref.name.lower()
+        for _, spec in specs("HorizontalPodAutoscaler")
     }
     if app.name in scaled:
         app = replace(app, autoscale=None)
-    selectors = (msgspec.convert(spec, Budget).selector.match_labels for _, spec in specs("PodDisruptionBudget"))
+    selectors = (
+        msgspec.convert(spec, DisruptionBudgetSpec).selector.match_labels for _, spec in specs("PodDisruptionBudget")
+    )
     if any(selector.items() <= app.labels.items() for selector in selectors):
         app = replace(app, min_available=None)
     return app

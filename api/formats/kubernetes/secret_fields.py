@@ -16,11 +16,17 @@ from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
 from api.formats.compose.loader.references import FieldPath, format_path, map_references
 from api.formats.kubernetes.manifests import flatten_lists, read_metadata
-from consensus.model.expansion import limit_document
-from consensus.model.secret_references import EXPANSION_LIMIT_NAME, describe_exposure, fill, list_variables, mask
+from consensus.model.expansion import limit_document_expansion
+from consensus.model.secret_references import (
+    EXPANSION_LIMIT_NAME,
+    describe_exposure,
+    fill_in_secret_values,
+    list_variables,
+    mask_secret_values,
+)
 
 
-def translate_filled(
+def substitute_and_translate(
     objects: Sequence[Any], secret_values: Mapping[str, str], translate: Callable[[Sequence[Any]], DesiredObjects]
 ) -> DesiredObjects:
     """Substitute `secret_values` into the fields that cannot hold references, then translate `objects`.
@@ -41,12 +47,15 @@ def translate_filled(
             used[name] = secret_values[name]
             place = f"{kind} {metadata.name if metadata else ''}.{format_path(path)}"
             notes.append(Note(place, describe_exposure(name)))
-        return fill(text, secret_values)
+        return fill_in_secret_values(text, secret_values)
 
-    with limit_document(EXPANSION_LIMIT_NAME):
+    with limit_document_expansion(EXPANSION_LIMIT_NAME):
         filled = [map_references(each, partial(change, each)) for each in flatten_lists(objects)]
     wanted = translate(filled)
-    return replace(wanted, notes=(*notes, *(replace(note, message=mask(note.message, used)) for note in wanted.notes)))
+    return replace(
+        wanted,
+        notes=(*notes, *(replace(note, message=mask_secret_values(note.message, used)) for note in wanted.notes)),
+    )
 
 
 def _can_keep_reference(kind: object, path: FieldPath) -> bool:

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from api.deploy_engine.notes import Note
-from api.formats.kubernetes.objects import ClaimSettings, PersistentVolumeSettings, Share
+from api.formats.kubernetes.objects import ClaimSettings, NfsShare, PersistentVolumeSettings
 from api.formats.kubernetes.quantities import parse_quantity
 from api.formats.kubernetes.storage_classes import StorageClasses
-from consensus.model.namespace import name_from
+from consensus.model.namespace import make_valid_name
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 
@@ -32,7 +32,7 @@ def make_claimed_volumes(
         place = f"PersistentVolumeClaim {name}"
         found, request = _find_matching_volume(name, claim, free), None
         if found is not None:
-            fields = _translate_source(free.pop(found))
+            fields = _translate_volume_source(free.pop(found))
             if fields is None:
                 notes.append(Note(f"PersistentVolume {found}", "expected nfs, hostPath or local", refused=True))
                 continue
@@ -40,7 +40,7 @@ def make_claimed_volumes(
             if claim.volume_name:
                 message = f"ignored: PersistentVolume {claim.volume_name!r} is not in these manifests"
                 notes.append(Note(f"{place}.volumeName", message))
-            request = classes.find_request(claim.storage_class_name, place)
+            request = classes.find_volume_policy(claim.storage_class_name, place)
             try:
                 requested = (claim.resources.requests or {}).get("storage")
                 fields = {"size": None if requested is None else int(parse_quantity(requested))}
@@ -51,9 +51,9 @@ def make_claimed_volumes(
     notes += [Note(f"PersistentVolume {name}", "ignored: no claim in these manifests fits") for name in free]
 
 
-def make_share_volume(namespace: str, share: Share) -> Volume:
+def make_nfs_volume(namespace: str, share: NfsShare) -> Volume:
     """Return the volume for an NFS share that pods mount without a claim. All such pods get the same volume."""
-    name = name_from(f"{share.server}{share.path}".replace("/", "."))
+    name = make_valid_name(f"{share.server}{share.path}".replace("/", "."))
     return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
 
 
@@ -69,7 +69,7 @@ def _find_matching_volume(name: str, claim: ClaimSettings, free: Mapping[str, Pe
     return next(reserved, None) or next(of_class, None)
 
 
-def _translate_source(settings: PersistentVolumeSettings) -> dict[str, Any] | None:
+def _translate_volume_source(settings: PersistentVolumeSettings) -> dict[str, Any] | None:
     if settings.nfs is not None:
         options = ",".join(settings.mount_options or ()) or None
         return {"type": "nfs", "server": settings.nfs.server, "path": settings.nfs.path, "mount_options": options}

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.volume_policies import read_request
+from api.deploy_engine.volume_policies import parse_volume_policy
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest
 
 PROVISIONER = "hivemind"
@@ -42,12 +42,12 @@ class StorageClasses:
                 notes.append(Note(place, "ignored: claims without a PersistentVolume get volumes of the cluster"))
                 self._requests.setdefault(name, None)
                 continue
-            self._requests[name] = read_request(document.get("parameters") or {}, f"{place}.parameters", notes)
+            self._requests[name] = parse_volume_policy(document.get("parameters") or {}, f"{place}.parameters", notes)
             self._unused.append(name)
             if str((metadata.get("annotations") or {}).get(_DEFAULT)).lower() == "true":
                 self._default = name
 
-    def find_request(self, name: str | None, place: str) -> PolicyRequest | None:
+    def find_volume_policy(self, name: str | None, place: str) -> PolicyRequest | None:
         """Return the volume policy that class `name` requests for the claim at `place`; None for another provisioner's
         class.
 
@@ -62,6 +62,6 @@ class StorageClasses:
         return self._requests.get(name)
 
     def warn_about_unused(self) -> None:
-        """Warn about the classes that no claim uses. Call this after `find_request` has run for all claims."""
+        """Warn about the classes that no claim uses. Call this after `find_volume_policy` has run for all claims."""
         message = "ignored: it applies only to claims in the same manifests, and none of these has it"
         self._notes += [Note(f"StorageClass {name}", message) for name in self._unused]

@@ -13,7 +13,7 @@ from consensus.queries.security.authors import find_author_permissions
 from consensus.queries.security.delegates import has_node_privileges
 
 
-def translate_with_stored(
+def translate_with_stored_contents(
     call: Call, namespace: str, translate: Callable[[Contents], DesiredObjects]
 ) -> DesiredObjects:
     """Call `translate` with the namespace's stored ConfigMaps and Secrets, and return its result. Blocks.

@@ -38,13 +38,13 @@ _ADVICE: Mapping[str, str] = {
 }
 
 
-def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
+def check_unsupported_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
     """Yield warnings and refusals for the fields of `value` that the struct `kind` does not declare.
 
     `value` is the object at `place`, and must already be valid for `kind`.
     """
     ignored = []
-    for path, name, given in _find_unknown(value, _describe(kind), ""):
+    for path, name, given in _find_unknown_fields(value, _get_type_info(kind), ""):
         if name in _SILENTLY_IGNORED or given == _DEFAULTS.get(name):
             continue
         if name in _REFUSED:
@@ -58,12 +58,12 @@ def check_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
 
 
 @cache
-def _describe(kind: type[Struct]) -> inspect.Type:
+def _get_type_info(kind: type[Struct]) -> inspect.Type:
     """Return a struct's type info. Cached, since this takes milliseconds and a file may have hundreds of objects."""
     return inspect.type_info(kind)
 
 
-def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
+def _find_unknown_fields(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[str, str, Any]]:
     """Yield (path, name, value) for each unknown field. Empty values are skipped."""
     for each in info.types if isinstance(info, inspect.UnionType) else (info,):
         each = each.type if isinstance(each, inspect.Metadata) else each
@@ -72,13 +72,13 @@ def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[tuple[s
             for name, item in value.items():
                 inner = f"{path}.{name}".lstrip(".")
                 if name in known:
-                    yield from _find_unknown(item, known[name], inner)
+                    yield from _find_unknown_fields(item, known[name], inner)
                 elif item not in (None, False, "", [], {}):
                     yield inner, name, item
         elif isinstance(each, inspect.ListType) and isinstance(value, list):
             for i, item in enumerate(value):
                 key = item.get("name", i) if isinstance(item, Mapping) else i
-                yield from _find_unknown(item, each.item_type, f"{path}[{key}]")
+                yield from _find_unknown_fields(item, each.item_type, f"{path}[{key}]")
 
 
 @cache

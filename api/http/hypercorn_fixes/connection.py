@@ -22,7 +22,7 @@ from hypercorn.utils import parse_socket_addr
 from msgspec import Struct
 
 from api.http.hypercorn_fixes.app_task import AppTasks
-from api.http.hypercorn_fixes.early_responses import BodyLimit, Http11
+from api.http.hypercorn_fixes.early_responses import BodyLimit, EarlyResponseProtocol
 from runtime.network.send_queue import widen_send_queue
 
 RECEIVE_BYTES = 64 * 1024
@@ -40,7 +40,7 @@ _TLS_HANDSHAKE = b"\x16"
 Stream = trio.SocketStream | trio.SSLStream[trio.SocketStream]
 
 
-class Tls(Struct, frozen=True, kw_only=True):
+class TlsSettings(Struct, frozen=True, kw_only=True):
     """The TLS settings of a listening port.
 
     Attributes:
@@ -82,7 +82,7 @@ class Connection:
         context: WorkerContext,
         limits: ConnectionLimits,
         stream: trio.SocketStream,
-        tls: Tls | None,
+        tls: TlsSettings | None,
     ) -> None:
         self._app = app
         self._config = config
@@ -98,7 +98,7 @@ class Connection:
         self._idle = True
         self._in_head = False
         self._closing = False
-        self._protocol: Http11 | None = None
+        self._protocol: EarlyResponseProtocol | None = None
 
     async def run(self) -> None:
         try:
@@ -112,7 +112,7 @@ class Connection:
                 self._protocol.release()
                 self._protocol = None
 
-    async def _open(self, tls: Tls) -> None:
+    async def _open(self, tls: TlsSettings) -> None:
         """Perform the TLS handshake, unless the client starts with plain HTTP and the port allows that."""
         if tls.also_plain and await self._socket.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
             return
@@ -130,7 +130,7 @@ class Connection:
         # Do this outside the task group, which would wrap the OSError if the client has already reset the connection.
         client = parse_socket_addr(self._socket.family, self._socket.getpeername())
         async with AppTasks() as task_group:
-            self._protocol = Http11(
+            self._protocol = EarlyResponseProtocol(
                 self._app,
                 self._config,
                 self._context,
@@ -140,7 +140,7 @@ class Connection:
                 server=parse_socket_addr(self._socket.family, self._socket.getsockname()),
                 send=self._send,
                 body_limit_bytes=self._limits.body_limit_bytes,
-                draining=self._drain,
+                draining=self._start_drain_timeout,
             )
             self._set_deadline(self._limits.head_timeout_s)
             await self._read(self._protocol)
@@ -168,10 +168,10 @@ class Connection:
         if not self._closing:
             self._receiving.deadline = trio.current_time() + after_s
 
-    def _drain(self) -> None:
+    def _start_drain_timeout(self) -> None:
         self._set_deadline(self._limits.drain_timeout_s)
 
-    async def _read(self, protocol: Http11) -> None:
+    async def _read(self, protocol: EarlyResponseProtocol) -> None:
         with self._receiving:
             while data := await self._receive():
                 if self._closing:

@@ -29,10 +29,10 @@ from api.http.responses import JSON, encode_error
 MAX_DRAINED_BYTES = 256 * 1024 * 1024
 BodyLimit = Callable[[str, str], int | None]
 SEND_RAW = "hivemind.send_raw"
-"""The key under which the ASGI scope's state exposes `Http11._send_raw`."""
+"""The key under which the ASGI scope's state exposes `EarlyResponseProtocol._send_raw`."""
 
 
-class Http11(H11Protocol):
+class EarlyResponseProtocol(H11Protocol):
     """The HTTP/1.1 state machine of one connection.
 
     Args:
@@ -127,7 +127,7 @@ class Http11(H11Protocol):
 
     async def _handle_events(self) -> None:
         while not self._closed:
-            await self._maybe_continue()
+            await self._maybe_send_100_continue()
             try:
                 event = self.connection.next_event()
             except h11.RemoteProtocolError as error:
@@ -145,7 +145,7 @@ class Http11(H11Protocol):
             elif isinstance(event, h11.ConnectionClosed) or event is h11.NEED_DATA:
                 return
             elif isinstance(event, h11.Data | h11.EndOfMessage) and self._drained_bytes is not None:
-                if not await self._drain(event):
+                if not await self._discard_body_chunk(event):
                     return
             elif self.stream is None:
                 return
@@ -156,7 +156,7 @@ class Http11(H11Protocol):
             else:
                 await self.stream.handle(event)  # type: ignore[arg-type]  # a WebSocket's bytes
 
-    async def _maybe_continue(self) -> None:
+    async def _maybe_send_100_continue(self) -> None:
         if self.connection.they_are_waiting_for_100_continue and not self._withhold_continue:
             headers = self.config.response_headers("h11")
             await self._send_h11_event(h11.InformationalResponse(status_code=100, headers=headers))
@@ -170,7 +170,7 @@ class Http11(H11Protocol):
         limit = self._body_limit_bytes(request.method.decode(), urlsplit(request.target.decode(errors="replace")).path)
         return limit is not None and int(length) > limit
 
-    async def _drain(self, event: h11.Data | h11.EndOfMessage) -> bool:
+    async def _discard_body_chunk(self, event: h11.Data | h11.EndOfMessage) -> bool:
         """Discard one chunk of an unread body. Returns whether the connection stays open."""
         if isinstance(event, h11.Data):
             self._drained_bytes = (self._drained_bytes or 0) + len(event.data)
@@ -179,7 +179,7 @@ class Http11(H11Protocol):
             await self.send(Closed())
             return False
         self._drained_bytes = None
-        await self._recycle()
+        await self._reuse_or_close_connection()
         return not self._closed
 
     async def _maybe_recycle(self) -> None:
@@ -198,9 +198,9 @@ class Http11(H11Protocol):
             await self._close_stream()
         else:
             await self._close_stream()
-            await self._recycle()
+            await self._reuse_or_close_connection()
 
-    async def _recycle(self) -> None:
+    async def _reuse_or_close_connection(self) -> None:
         connection: Any = self.connection
         if (
             not self._closed

@@ -13,10 +13,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.stacks.adoption.data_plan import Successor
+from api.stacks.adoption.data_plan import ReplacementContainer
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import Ulimit
-from consensus.model.container_values import capability, device, security_option
+from consensus.model.container_values import device, normalize_capability, parse_security_option
 from consensus.model.devices import is_cdi_name
 from consensus.model.mounts import normalize_path
 from consensus.model.quantity import duration_s, memory_bytes
@@ -24,7 +24,7 @@ from consensus.model.secret_references import PREFIX
 from consensus.model.side_container import SideContainer
 from runtime.adoption.inspection import get_field, map_networks
 from runtime.engine.base import Inspection
-from runtime.tasks.container_spec import command_line
+from runtime.tasks.container_spec import resolve_command_and_args
 
 _DEFAULT_SHM_BYTES = 64 << 20
 _TOOL_LABELS = ("com.docker.", "desktop.docker.", "io.podman.", "hivemind.")
@@ -37,7 +37,7 @@ class ContainerPair(Struct, frozen=True):
     """
 
     old: Inspection
-    new: Successor
+    new: ReplacementContainer
     names: frozenset[str] = frozenset()
 
     def get_default(self, key: str) -> Any:
@@ -45,40 +45,40 @@ class ContainerPair(Struct, frozen=True):
         return get_field(self.old.image, f"Config.{key}")
 
 
-class Preserved(Struct, frozen=True):
+class PreservedField(Struct, frozen=True):
     """A container field that adoption must preserve, or else it is refused. `how` says what ensures that."""
 
     how: str
 
 
-class Harmless(Struct, frozen=True):
+class HarmlessField(Struct, frozen=True):
     """A field whose value may change or be lost without affecting the service."""
 
     why: str
 
 
-class Compared(Struct, frozen=True):
+class ComparedField(Struct, frozen=True):
     """A field whose value can differ. `describe` receives the old value and yields each difference."""
 
     describe: Callable[[Any, ContainerPair], Iterable[str]]
 
 
-def _require_equal(
+def _make_equality_rule(
     key: str, wanted: Callable[[ContainerPair], Any], read: Callable[[Any], Any] = lambda value: value
-) -> Compared:
+) -> ComparedField:
     """Build a rule that reports a field if its value differs in the replacement container.
 
     `key` is the setting's name in compose files. All empty values count as equal.
     """
-    return Compared(lambda value, pair: [f"`{key}` differs"] * ((read(value) or None) != (wanted(pair) or None)))
+    return ComparedField(lambda value, pair: [f"`{key}` differs"] * ((read(value) or None) != (wanted(pair) or None)))
 
 
-def _report_as_lost(key: str, *defaults: object) -> Compared:
+def _make_unsupported_rule(key: str, *defaults: object) -> ComparedField:
     """Build a rule for a setting that stacks do not support: any non-default value is reported as lost."""
-    return Compared(lambda value, _: [f"`{key}` is lost"] * bool(value and value not in defaults))
+    return ComparedField(lambda value, _: [f"`{key}` is lost"] * bool(value and value not in defaults))
 
 
-def _as_set(convert: Callable[[Any], Any] = str) -> Callable[[Any], set[Any]]:
+def _make_set_converter(convert: Callable[[Any], Any] = str) -> Callable[[Any], set[Any]]:
     return lambda values: set(map(convert, values or ()))
 
 
@@ -113,13 +113,13 @@ def _compare_labels(value: Any, pair: ContainerPair) -> Iterator[str]:
 
 
 def _find_entrypoint(pair: ContainerPair) -> list[str]:
-    entrypoint = command_line(pair.new.container)[0]
+    entrypoint = resolve_command_and_args(pair.new.container)[0]
     return list((pair.get_default("Entrypoint") or ()) if entrypoint is None else entrypoint)
 
 
 def _find_command(pair: ContainerPair) -> list[str]:
     """Return the replacement's command. An entrypoint in the compose file discards the image's command."""
-    entrypoint, command = command_line(pair.new.container)
+    entrypoint, command = resolve_command_and_args(pair.new.container)
     return list(command or (() if entrypoint else pair.get_default("Cmd") or ()))
 
 
@@ -211,138 +211,148 @@ def _normalise_namespace_mode(mode: str | None) -> str:
     return mode if mode in ("host", "none") else ""
 
 
-def _classify_fields(names: str, kind: Preserved | Harmless, prefix: str = "") -> dict[str, Preserved | Harmless]:
+def _classify_fields(
+    names: str, kind: PreservedField | HarmlessField, prefix: str = ""
+) -> dict[str, PreservedField | HarmlessField]:
     return dict.fromkeys((prefix + name for name in names.split()), kind)
 
 
-_PRESERVED_BY_COPY_PLAN = Preserved(
+_PRESERVED_BY_COPY_PLAN = PreservedField(
     "`plan_copies` copies or shares each writable mount, and notes the other differences"
 )
-_IDENTITY = Harmless("every new container has its own")
-_ADDRESS = Harmless("Docker also assigns addresses anew at each start")
+_IDENTITY = HarmlessField("every new container has its own")
+_ADDRESS = HarmlessField("Docker also assigns addresses anew at each start")
 _ENDPOINT = "NetworkSettings.Networks.*."
-FIELDS: Mapping[str, Preserved | Harmless | Compared] = {
+FIELDS: Mapping[str, PreservedField | HarmlessField | ComparedField] = {
     **_classify_fields("Id Created ResolvConfPath HostnamePath HostsPath LogPath ExecIDs RestartCount", _IDENTITY),
     **_classify_fields(
-        "Driver GraphDriver Storage Platform MountLabel ProcessLabel", Harmless("the same engine sets it")
+        "Driver GraphDriver Storage Platform MountLabel ProcessLabel", HarmlessField("the same engine sets it")
     ),
-    **_classify_fields("SizeRw SizeRootFs", Harmless("statistics")),
-    **_classify_fields("Path Args", Preserved("follows from the entrypoint and the command")),
+    **_classify_fields("SizeRw SizeRootFs", HarmlessField("statistics")),
+    **_classify_fields("Path Args", PreservedField("follows from the entrypoint and the command")),
     **_classify_fields(
-        "Image ImageManifestDescriptor Config.Image", Preserved("`keep_images` keeps it, or notes the change")
+        "Image ImageManifestDescriptor Config.Image", PreservedField("`keep_images` keeps it, or notes the change")
     ),
-    "AppArmorProfile": Preserved("follows from `security_opt`"),
-    "Name": Preserved("becomes an alias; see the networks"),
-    "State": Preserved("`note_replicas` notes stopped containers that the stack starts"),
+    "AppArmorProfile": PreservedField("follows from `security_opt`"),
+    "Name": PreservedField("becomes an alias; see the networks"),
+    "State": PreservedField("`note_replicas` notes stopped containers that the stack starts"),
     **_classify_fields(
         "Mounts Config.Volumes HostConfig.Binds HostConfig.Mounts HostConfig.VolumesFrom", _PRESERVED_BY_COPY_PLAN
     ),
     "HostConfig.VolumeDriver": _PRESERVED_BY_COPY_PLAN,
-    "HostConfig.Links": Preserved("`list_disconnections` refuses links to other projects"),
-    "Config.Env": Compared(_compare_env),
-    "Config.Labels": Compared(_compare_labels),
-    "Config.Entrypoint": _require_equal("entrypoint", _find_entrypoint),
-    "Config.Cmd": _require_equal("command", _find_command),
-    "Config.Healthcheck": Compared(_compare_health),
-    "Config.Hostname": Compared(_compare_hostname),
-    "Config.User": _require_equal("user", lambda pair: pair.new.container.user or pair.get_default("User")),
-    "Config.WorkingDir": _require_equal(
+    "HostConfig.Links": PreservedField("`list_disconnections` refuses links to other projects"),
+    "Config.Env": ComparedField(_compare_env),
+    "Config.Labels": ComparedField(_compare_labels),
+    "Config.Entrypoint": _make_equality_rule("entrypoint", _find_entrypoint),
+    "Config.Cmd": _make_equality_rule("command", _find_command),
+    "Config.Healthcheck": ComparedField(_compare_health),
+    "Config.Hostname": ComparedField(_compare_hostname),
+    "Config.User": _make_equality_rule("user", lambda pair: pair.new.container.user or pair.get_default("User")),
+    "Config.WorkingDir": _make_equality_rule(
         "working_dir",
         lambda pair: normalize_path(pair.new.container.working_dir or pair.get_default("WorkingDir") or "/"),
         lambda value: normalize_path(value or "/"),
     ),
-    "Config.StopSignal": _require_equal(
+    "Config.StopSignal": _make_equality_rule(
         "stop_signal", lambda pair: pair.new.container.stop_signal or pair.get_default("StopSignal")
     ),
-    "Config.StopTimeout": Compared(
+    "Config.StopTimeout": ComparedField(
         lambda value, pair: (
             ["`stop_grace_period` is shorter"] * ((value or 0) > round(duration_s(pair.new.workload.stop_grace_period)))
         )
     ),
-    "Config.OpenStdin": Compared(
+    "Config.OpenStdin": ComparedField(
         lambda value, pair: ["`stdin_open` is lost"] * bool(value and not pair.new.container.stdin_open)
     ),
-    "Config.Tty": _report_as_lost("tty"),
-    "Config.Domainname": _report_as_lost("domainname"),
-    "Config.NetworkDisabled": _report_as_lost("network_disabled"),
-    "Config.ExposedPorts": Harmless("containers reach all ports of a service"),
+    "Config.Tty": _make_unsupported_rule("tty"),
+    "Config.Domainname": _make_unsupported_rule("domainname"),
+    "Config.NetworkDisabled": _make_unsupported_rule("network_disabled"),
+    "Config.ExposedPorts": HarmlessField("containers reach all ports of a service"),
     **_classify_fields(
-        "AttachStdin AttachStdout AttachStderr StdinOnce", Harmless("concerns attached clients"), "Config."
+        "AttachStdin AttachStdout AttachStderr StdinOnce", HarmlessField("concerns attached clients"), "Config."
     ),
-    **_classify_fields("OnBuild Shell ArgsEscaped", Harmless("concerns builds"), "Config."),
-    "Config.MacAddress": Harmless("older engines report a generated address, and the translation notes a chosen one"),
-    "HostConfig.PortBindings": Compared(_compare_ports),
-    "HostConfig.RestartPolicy": Compared(_compare_restart),
-    "HostConfig.Tmpfs": Compared(_compare_tmpfs),
-    "HostConfig.NetworkMode": _require_equal(
+    **_classify_fields("OnBuild Shell ArgsEscaped", HarmlessField("concerns builds"), "Config."),
+    "Config.MacAddress": HarmlessField(
+        "older engines report a generated address, and the translation notes a chosen one"
+    ),
+    "HostConfig.PortBindings": ComparedField(_compare_ports),
+    "HostConfig.RestartPolicy": ComparedField(_compare_restart),
+    "HostConfig.Tmpfs": ComparedField(_compare_tmpfs),
+    "HostConfig.NetworkMode": _make_equality_rule(
         "network_mode", lambda pair: pair.new.workload.network_mode, _normalise_namespace_mode
     ),
-    "HostConfig.PidMode": _require_equal("pid", lambda pair: pair.new.workload.pid, _normalise_namespace_mode),
-    "HostConfig.IpcMode": _require_equal("ipc", lambda pair: pair.new.workload.ipc, _normalise_namespace_mode),
-    "HostConfig.Privileged": _require_equal("privileged", lambda pair: pair.new.container.privileged),
-    "HostConfig.ReadonlyRootfs": _require_equal("read_only", lambda pair: pair.new.container.read_only),
-    "HostConfig.Init": _require_equal("init", lambda pair: pair.new.container.init),
-    "HostConfig.CapAdd": _require_equal(
-        "cap_add", lambda pair: set(map(capability, pair.new.container.cap_add)), _as_set(capability)
+    "HostConfig.PidMode": _make_equality_rule("pid", lambda pair: pair.new.workload.pid, _normalise_namespace_mode),
+    "HostConfig.IpcMode": _make_equality_rule("ipc", lambda pair: pair.new.workload.ipc, _normalise_namespace_mode),
+    "HostConfig.Privileged": _make_equality_rule("privileged", lambda pair: pair.new.container.privileged),
+    "HostConfig.ReadonlyRootfs": _make_equality_rule("read_only", lambda pair: pair.new.container.read_only),
+    "HostConfig.Init": _make_equality_rule("init", lambda pair: pair.new.container.init),
+    "HostConfig.CapAdd": _make_equality_rule(
+        "cap_add",
+        lambda pair: set(map(normalize_capability, pair.new.container.cap_add)),
+        _make_set_converter(normalize_capability),
     ),
-    "HostConfig.CapDrop": _require_equal(
-        "cap_drop", lambda pair: set(map(capability, pair.new.container.cap_drop)), _as_set(capability)
+    "HostConfig.CapDrop": _make_equality_rule(
+        "cap_drop",
+        lambda pair: set(map(normalize_capability, pair.new.container.cap_drop)),
+        _make_set_converter(normalize_capability),
     ),
-    "HostConfig.SecurityOpt": Compared(
+    "HostConfig.SecurityOpt": ComparedField(
         lambda value, pair: ["`security_opt` differs"] * _security_options_differ(value, pair)
     ),
     **_classify_fields(
-        "MaskedPaths ReadonlyPaths", Preserved("follows from `security_opt` and `privileged`"), "HostConfig."
+        "MaskedPaths ReadonlyPaths", PreservedField("follows from `security_opt` and `privileged`"), "HostConfig."
     ),
-    "HostConfig.GroupAdd": _require_equal(
-        "group_add", lambda pair: set(map(str, pair.new.container.group_add)), _as_set()
+    "HostConfig.GroupAdd": _make_equality_rule(
+        "group_add", lambda pair: set(map(str, pair.new.container.group_add)), _make_set_converter()
     ),
-    "HostConfig.Devices": _require_equal("devices", _list_devices, _as_set(lambda each: each["PathOnHost"])),
-    "HostConfig.DeviceRequests": _require_equal(
+    "HostConfig.Devices": _make_equality_rule(
+        "devices", _list_devices, _make_set_converter(lambda each: each["PathOnHost"])
+    ),
+    "HostConfig.DeviceRequests": _make_equality_rule(
         "gpus", lambda pair: bool(pair.new.container.gpus) or any(map(is_cdi_name, pair.new.container.devices)), bool
     ),
-    "HostConfig.Dns": _require_equal("dns", lambda pair: pair.new.workload.dns),
-    "HostConfig.DnsSearch": _require_equal("dns_search", lambda pair: pair.new.workload.dns_search),
-    "HostConfig.DnsOptions": _require_equal("dns_opt", lambda pair: pair.new.workload.dns_opt),
-    "HostConfig.ExtraHosts": _require_equal(
+    "HostConfig.Dns": _make_equality_rule("dns", lambda pair: pair.new.workload.dns),
+    "HostConfig.DnsSearch": _make_equality_rule("dns_search", lambda pair: pair.new.workload.dns_search),
+    "HostConfig.DnsOptions": _make_equality_rule("dns_opt", lambda pair: pair.new.workload.dns_opt),
+    "HostConfig.ExtraHosts": _make_equality_rule(
         "extra_hosts",
         lambda pair: set(map("=".join, pair.new.workload.extra_hosts.items())),
-        _as_set(_normalise_extra_host),
+        _make_set_converter(_normalise_extra_host),
     ),
-    "HostConfig.Sysctls": _require_equal("sysctls", lambda pair: pair.new.workload.sysctls),
-    "HostConfig.Ulimits": _require_equal(
-        "ulimits", _list_ulimits, _as_set(lambda each: (each["Name"], each["Soft"], each["Hard"]))
+    "HostConfig.Sysctls": _make_equality_rule("sysctls", lambda pair: pair.new.workload.sysctls),
+    "HostConfig.Ulimits": _make_equality_rule(
+        "ulimits", _list_ulimits, _make_set_converter(lambda each: (each["Name"], each["Soft"], each["Hard"]))
     ),
-    "HostConfig.Memory": _require_equal("mem_limit", lambda pair: pair.new.container.resources.memory_limit_bytes),
-    "HostConfig.MemoryReservation": _require_equal(
+    "HostConfig.Memory": _make_equality_rule("mem_limit", lambda pair: pair.new.container.resources.memory_limit_bytes),
+    "HostConfig.MemoryReservation": _make_equality_rule(
         "mem_reservation", lambda pair: pair.new.container.resources.memory_bytes
     ),
-    "HostConfig.MemorySwap": Compared(
+    "HostConfig.MemorySwap": ComparedField(
         lambda value, pair: ["`memswap_limit` differs"] * _swap_limit_differs(value or 0, pair)
     ),
-    "HostConfig.NanoCpus": _require_equal(
+    "HostConfig.NanoCpus": _make_equality_rule(
         "cpus", lambda pair: round((pair.new.container.resources.cpu_limit or 0) * 1e9)
     ),
-    "HostConfig.CpusetCpus": _require_equal("cpuset", lambda pair: pair.new.container.cpuset),
-    "HostConfig.PidsLimit": _require_equal(
+    "HostConfig.CpusetCpus": _make_equality_rule("cpuset", lambda pair: pair.new.container.cpuset),
+    "HostConfig.PidsLimit": _make_equality_rule(
         "pids_limit", lambda pair: pair.new.container.pids_limit, lambda value: max(value or 0, 0)
     ),
-    "HostConfig.OomScoreAdj": _require_equal("oom_score_adj", lambda pair: pair.new.container.oom_score_adj),
-    "HostConfig.ShmSize": _require_equal(
+    "HostConfig.OomScoreAdj": _make_equality_rule("oom_score_adj", lambda pair: pair.new.container.oom_score_adj),
+    "HostConfig.ShmSize": _make_equality_rule(
         "shm_size",
         lambda pair: memory_bytes(pair.new.container.shm_size or _DEFAULT_SHM_BYTES),
         lambda value: value or _DEFAULT_SHM_BYTES,
     ),
-    "HostConfig.LogConfig": Compared(
+    "HostConfig.LogConfig": ComparedField(
         lambda value, _: (
             ["`logging.driver` is lost"] * ((value or {}).get("Type", "") not in ("", "json-file", "local", "journald"))
         )
     ),
-    "HostConfig.Runtime": _report_as_lost("runtime", "runc", "crun", "oci"),
-    "HostConfig.Isolation": _report_as_lost("isolation", "default"),
-    "HostConfig.MemorySwappiness": _report_as_lost("mem_swappiness", -1),
+    "HostConfig.Runtime": _make_unsupported_rule("runtime", "runc", "crun", "oci"),
+    "HostConfig.Isolation": _make_unsupported_rule("isolation", "default"),
+    "HostConfig.MemorySwappiness": _make_unsupported_rule("mem_swappiness", -1),
     **{
-        f"HostConfig.{name}": _report_as_lost(key)
+        f"HostConfig.{name}": _make_unsupported_rule(key)
         for name, key in {
             "Annotations": "annotations",
             "AutoRemove": "--rm",
@@ -370,13 +380,13 @@ FIELDS: Mapping[str, Preserved | Harmless | Compared] = {
             "UsernsMode": "userns_mode",
         }.items()
     },
-    "HostConfig.CgroupnsMode": Harmless("the engine's default, and the translation notes `cgroup`"),
+    "HostConfig.CgroupnsMode": HarmlessField("the engine's default, and the translation notes `cgroup`"),
     **_classify_fields("ContainerIDFile ConsoleSize", _IDENTITY, "HostConfig."),
     **_classify_fields(
-        "CpuCount CpuPercent IOMaximumIOps IOMaximumBandwidth", Harmless("only for Windows"), "HostConfig."
+        "CpuCount CpuPercent IOMaximumIOps IOMaximumBandwidth", HarmlessField("only for Windows"), "HostConfig."
     ),
-    "NetworkSettings.Networks": Compared(_compare_networks),
-    "NetworkSettings.Ports": Preserved("follows from the port bindings"),
+    "NetworkSettings.Networks": ComparedField(_compare_networks),
+    "NetworkSettings.Ports": PreservedField("follows from the port bindings"),
     **_classify_fields("Bridge SandboxID SandboxKey HairpinMode EndpointID", _IDENTITY, "NetworkSettings."),
     **_classify_fields(
         "Gateway IPAddress IPPrefixLen IPv6Gateway GlobalIPv6Address GlobalIPv6PrefixLen LinkLocalIPv6Address"
@@ -384,10 +394,12 @@ FIELDS: Mapping[str, Preserved | Harmless | Compared] = {
         _ADDRESS,
         "NetworkSettings.",
     ),
-    f"{_ENDPOINT}IPAMConfig": Compared(lambda value, _: ["the fixed IP address is lost"] * any((value or {}).values())),
-    f"{_ENDPOINT}DriverOpts": _report_as_lost("networks.driver_opts"),
-    f"{_ENDPOINT}GwPriority": _report_as_lost("networks.gw_priority"),
-    **_classify_fields("Aliases DNSNames Links", Preserved("become aliases; see the networks"), _ENDPOINT),
+    f"{_ENDPOINT}IPAMConfig": ComparedField(
+        lambda value, _: ["the fixed IP address is lost"] * any((value or {}).values())
+    ),
+    f"{_ENDPOINT}DriverOpts": _make_unsupported_rule("networks.driver_opts"),
+    f"{_ENDPOINT}GwPriority": _make_unsupported_rule("networks.gw_priority"),
+    **_classify_fields("Aliases DNSNames Links", PreservedField("become aliases; see the networks"), _ENDPOINT),
     **_classify_fields("NetworkID EndpointID", _IDENTITY, _ENDPOINT),
     **_classify_fields(
         "Gateway IPAddress IPPrefixLen IPv6Gateway GlobalIPv6Address GlobalIPv6PrefixLen MacAddress",
@@ -410,7 +422,9 @@ def _security_options_differ(value: Any, pair: ContainerPair) -> bool:
         names = (option.replace(":", "=").partition("=")[0] for option in options)
         return set(names) - {"label", "systempaths"}
 
-    return select(value or ()) != select("=".join(security_option(text)) for text in pair.new.container.security_opt)
+    return select(value or ()) != select(
+        "=".join(parse_security_option(text)) for text in pair.new.container.security_opt
+    )
 
 
 def _swap_limit_differs(value: int, pair: ContainerPair) -> bool:
@@ -423,7 +437,7 @@ def _swap_limit_differs(value: int, pair: ContainerPair) -> bool:
     return value not in (0, -1, default) if limit is None else value != memory_bytes(limit)
 
 
-def list_fields(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+def flatten_inspect_fields(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield each field of a container's `docker inspect` output as (path, value), with paths as in `FIELDS`."""
     for key, value in document.items():
         if key in _SECTIONS:
@@ -437,10 +451,10 @@ def list_fields(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 def list_differences(pair: ContainerPair) -> list[str]:
     """List how the replacement differs from the existing container, ignoring the image and the mounts."""
     found: list[str] = []
-    present = list(list_fields(pair.old.container))
+    present = list(flatten_inspect_fields(pair.old.container))
     # Docker omits some fields that are not set.
     for path, value in (*present, *((path, None) for path in sorted(FIELDS.keys() - dict(present).keys()))):
-        if isinstance(kind := FIELDS.get(path), Compared) and not (
+        if isinstance(kind := FIELDS.get(path), ComparedField) and not (
             pair.new.name and path.startswith(_SHARED_NETWORK_FIELDS)
         ):
             found += kind.describe(value, pair)

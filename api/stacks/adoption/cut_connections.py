@@ -14,9 +14,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from api.deploy_engine.notes import Note
 from api.formats.compose.traefik.service_detection import runs_traefik
-from api.stacks.adoption.data_plan import Successor
+from api.stacks.adoption.data_plan import ReplacementContainer
 from consensus.model.app_spec import AppSpec
-from runtime.adoption.inspection import get_field, list_words
+from runtime.adoption.inspection import extract_host_tokens, get_field
 from runtime.adoption.inventory import ProjectContainer, ProjectSurvey
 
 ALLOW_DISCONNECT_FLAG = "--allow-disconnect"
@@ -30,7 +30,7 @@ _WEB_URL = re.compile(r"(?:https?|wss?)://\S+")
 
 def list_disconnections(
     survey: ProjectSurvey,
-    successors: Mapping[str, Successor],
+    successors: Mapping[str, ReplacementContainer],
     stacks_by_network: Mapping[str, Collection[str]],
     node_address: str,
 ) -> list[Note]:
@@ -80,11 +80,11 @@ def order_connected_projects(own: Sequence[ProjectContainer], others: Sequence[P
     for each in group:
         members[_get_project_key(own[0] if each in own else each)].append(each)
     needs = {
-        key: {other for other in members if other != key and _is_client(clients, members[other])}
+        key: {other for other in members if other != key and _is_client_of(clients, members[other])}
         for key, clients in members.items()
     }
     order: list[tuple[str, str]] = []
-    while waiting := sorted(members.keys() - set(order), key=lambda key: (_rank(members[key]), key)):
+    while waiting := sorted(members.keys() - set(order), key=lambda key: (_rank_for_adoption_order(members[key]), key)):
         order.append(next((key for key in waiting if needs[key] <= set(order)), waiting[0]))
     names = [name for name, _ in order]
     return [name if names.count(name) == 1 else f"{name} in {folder}" for name, folder in order] if order[1:] else []
@@ -94,7 +94,7 @@ def _get_project_key(container: ProjectContainer) -> tuple[str, str]:
     return container.project, container.directory
 
 
-def _is_client(clients: Sequence[ProjectContainer], servers: Sequence[ProjectContainer]) -> bool:
+def _is_client_of(clients: Sequence[ProjectContainer], servers: Sequence[ProjectContainer]) -> bool:
     local = {name for each in clients for names in each.networks.values() for name in names}
     return any(
         name in client.mentions and name not in local
@@ -105,7 +105,7 @@ def _is_client(clients: Sequence[ProjectContainer], servers: Sequence[ProjectCon
     )
 
 
-def _rank(containers: Sequence[ProjectContainer]) -> int:
+def _rank_for_adoption_order(containers: Sequence[ProjectContainer]) -> int:
     """Return 0 for a project of databases, 2 for a proxy, and 1 for any other."""
     if any(
         {80, 443}.intersection(each.ports) or (each.ports and _PROXY_IMAGES.search(each.image)) for each in containers
@@ -114,7 +114,7 @@ def _rank(containers: Sequence[ProjectContainer]) -> int:
     return 0 if all(_DATASTORE_IMAGES.search(each.image) for each in containers) else 1
 
 
-def _describe(containers: Sequence[ProjectContainer]) -> str:
+def _format_container_names(containers: Sequence[ProjectContainer]) -> str:
     return ", ".join(f"{each.name} (project {each.project})" if each.project else each.name for each in containers)
 
 
@@ -123,7 +123,7 @@ def _check_shared_networks(own: Sequence[ProjectContainer], others: Sequence[Pro
     for network in sorted({name for each in own for name in each.networks}):
         if members := [each for each in others if network in each.networks]:
             names = ", ".join(each.name for each in own if network in each.networks)
-            cut.append(f"on network {network}, {names} would be disconnected from {_describe(members)}")
+            cut.append(f"on network {network}, {names} would be disconnected from {_format_container_names(members)}")
             connected += members
     if not cut:
         return
@@ -168,7 +168,7 @@ def _check_host_network_traefik(
         labels = get_field(survey.inspections[each.engine_id].container, "Config.Labels") or {}
         if any(name.startswith("traefik.") for name in labels) and labels.get("traefik.enable") != "false":
             text = (
-                f"{_describe(proxies)} would lose its route to {each.name}. Stop Traefik first, so that the labels"
+                f"{_format_container_names(proxies)} would lose its route to {each.name}. Stop Traefik first, so that the labels"
                 f" become routes of the stack (`hivemind help move-in`); or pass {ALLOW_DISCONNECT_FLAG}"
             )
             yield Note(f"services.{each.service}", text, refused=True)
@@ -177,7 +177,7 @@ def _check_host_network_traefik(
 def _check_undeclared_networks(
     own: Sequence[ProjectContainer],
     others: Sequence[ProjectContainer],
-    successors: Mapping[str, Successor],
+    successors: Mapping[str, ReplacementContainer],
     stacks_by_network: Mapping[str, Collection[str]],
 ) -> Iterator[Note]:
     """Yield a refusal for each shared Docker network that a container has joined but the compose file omits.
@@ -199,7 +199,10 @@ def _check_undeclared_networks(
 
 
 def _check_host_port_connections(
-    survey: ProjectSurvey, own: Sequence[ProjectContainer], successors: Mapping[str, Successor], node_address: str
+    survey: ProjectSurvey,
+    own: Sequence[ProjectContainer],
+    successors: Mapping[str, ReplacementContainer],
+    node_address: str,
 ) -> Iterator[Note]:
     """Yield a refusal for each service that connects to another service through a published host port.
 
@@ -214,9 +217,11 @@ def _check_host_port_connections(
         hosts = {*_HOST_NAMES, *(endpoint.get("Gateway") for endpoint in endpoints.values())}
         hosts |= {name for name, address in spec.extra_hosts.items() if address in ("host-gateway", node_address)}
         hosts |= {"localhost", "127.0.0.1"} if spec.network_mode == "host" else set()
-        words = list_words(texts)
+        words = extract_host_tokens(texts)
         # An HTTP or WebSocket URL with the node's address is usually meant for browsers.
-        if hosts.isdisjoint(words) and node_address not in list_words(_WEB_URL.sub("", text) for text in texts):
+        if hosts.isdisjoint(words) and node_address not in extract_host_tokens(
+            _WEB_URL.sub("", text) for text in texts
+        ):
             continue
         servers = {other.workload.name: other.workload for other in successors.values() if other.workload is not spec}
         for server in servers.values():

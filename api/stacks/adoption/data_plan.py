@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import Note
-from api.stacks.adoption.shared_data import PathUse, list_volume_users, map_shared_paths
+from api.stacks.adoption.shared_data import HostPathUse, list_volume_users, map_shared_paths
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.model.adoption import AdoptedHostname, AdoptedVolume, AnonymousOwner
 from consensus.model.anonymous_volume import APP_LABEL, PATH_LABEL
@@ -37,7 +37,7 @@ _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _MAX_PREFIX = 44
 
 
-class Successor(Struct, frozen=True):
+class ReplacementContainer(Struct, frozen=True):
     """The stack container that replaces a compose service: the main container of `workload`, or sidecar `name`."""
 
     workload: WorkloadSpec
@@ -45,12 +45,12 @@ class Successor(Struct, frozen=True):
     container: WorkloadSpec | SideContainer
 
 
-def map_successors(wanted: DesiredObjects) -> dict[str, Successor]:
+def map_replacement_containers(wanted: DesiredObjects) -> dict[str, ReplacementContainer]:
     """Return the stack's containers, keyed by lower-case service name."""
     found = {}
     for spec in wanted.workloads:
-        found[spec.name] = Successor(spec, "", spec)
-        found |= {side.name: Successor(spec, side.name, side) for side in spec.side_containers}
+        found[spec.name] = ReplacementContainer(spec, "", spec)
+        found |= {side.name: ReplacementContainer(spec, side.name, side) for side in spec.side_containers}
     return found
 
 
@@ -67,12 +67,12 @@ class CopyPlanContext(Struct, frozen=True, kw_only=True):
 
     node_id: str
     existing: Mapping[str, Volume] = {}
-    uses: Sequence[PathUse] = ()
+    uses: Sequence[HostPathUse] = ()
     folders: Mapping[str, str] | None = None
     services: Collection[str] = ()
 
 
-def plan_copies(
+def plan_data_copies(
     stack: str, wanted: DesiredObjects, survey: ProjectSurvey, around: CopyPlanContext
 ) -> tuple[DesiredObjects, list[AdoptedVolume]]:
     """Plan the data copies of an adoption.
@@ -80,8 +80,8 @@ def plan_copies(
     Returns `wanted` with the required volumes, warnings and refusals added, and the list of copies.
     """
     planner = _Planner(stack, wanted, survey, around)
-    successors = map_successors(wanted)
-    for slot, container in _list_slots(survey):
+    successors = map_replacement_containers(wanted)
+    for slot, container in _assign_replica_slots(survey):
         planner.add_container(container, successors.get(container.service.lower()), slot)
     planner.add_folders_by_source()
     planner.add_unmounted_volumes()
@@ -108,7 +108,7 @@ def _check_moved_sources(survey: ProjectSurvey) -> Iterator[Note]:
             yield Note(f"services.{each.service}", text, refused=True)
 
 
-def _list_slots(survey: ProjectSurvey) -> list[tuple[int, ProjectContainer]]:
+def _assign_replica_slots(survey: ProjectSurvey) -> list[tuple[int, ProjectContainer]]:
     """Return the project's containers, each with the slot (replica number) of the replica that replaces it."""
     ordered = sorted(survey.containers, key=lambda each: (each.service, not each.is_running, each.number))
     return [pair for _, group in groupby(ordered, key=lambda each: each.service) for pair in enumerate(group, 1)]
@@ -118,7 +118,7 @@ def list_hostnames(wanted: DesiredObjects, survey: ProjectSurvey) -> tuple[Adopt
     """Return the hostnames that Docker gives containers by default. A `hostname` in the file takes precedence."""
     return tuple(
         AdoptedHostname(app=each.service.lower(), slot=slot, hostname=each.engine_id[:12])
-        for slot, each in _list_slots(survey)
+        for slot, each in _assign_replica_slots(survey)
         if each.service.lower() in wanted.apps
     )
 
@@ -131,15 +131,15 @@ def list_host_paths(wanted: DesiredObjects) -> list[str]:
     return sorted({*of_volumes, *(path for spec in wanted.workloads for path in spec.host_paths)})
 
 
-def describe_source(copy: AdoptedVolume) -> str:
+def describe_copy_source(copy: AdoptedVolume) -> str:
     if copy.owner is not None:
         return f"the anonymous volume of {copy.owner.container or copy.owner.app} at {copy.owner.path}"
     if copy.docker_volume:
         return f"Docker volume {copy.docker_volume}"
-    return ", ".join(_list_paths(copy))
+    return ", ".join(_list_copied_paths(copy))
 
 
-def _list_paths(copy: AdoptedVolume) -> list[str]:
+def _list_copied_paths(copy: AdoptedVolume) -> list[str]:
     return [str(PurePosixPath(copy.directory, part)) for part in copy.parts or ("",)]
 
 
@@ -163,7 +163,7 @@ class _Planner:
             if name in self.volumes and each.type == "hostpath"
         }
 
-    def add_container(self, old: ProjectContainer, new: Successor | None, slot: int) -> None:
+    def add_container(self, old: ProjectContainer, new: ReplacementContainer | None, slot: int) -> None:
         if new is None:
             self._unmatched += [(old, mount) for mount in old.mounts]
             return
@@ -185,9 +185,9 @@ class _Planner:
                 self._add_mount(old, mount, volumes[path])
             elif is_anonymous and path not in others | files and isinstance(new.workload, AppSpec):
                 owner = AnonymousOwner(app=new.workload.name, slot=slot, container=new.name, path=path)
-                self._add_anonymous(mount, owner)
+                self._add_anonymous_volume(mount, owner)
             elif mount.kind == "bind" and path in files | directories:
-                self._check_upload(old, mount, is_directory=path in directories)
+                self._check_uploaded_mount(old, mount, is_directory=path in directories)
             elif path not in binds or not self._has_source(mount, binds[path].host_path):
                 self._unmatched.append((old, mount))
         for path in sorted({*volumes, *binds} - {normalize_path(mount.target) for mount in old.mounts}):
@@ -201,26 +201,28 @@ class _Planner:
         mounts = [mount for spec in self._wanted.workloads for mount in spec.all_volumes]
         for container, old in self._unmatched:
             for new in mounts if old.kind == "bind" and container.directory else ():
-                if (folder := (self._around.folders or {}).get(new.name)) is None or not self._is_local(new.name):
+                if (folder := (self._around.folders or {}).get(new.name)) is None or not self._is_local_volume(
+                    new.name
+                ):
                     continue
                 top = posixpath.normpath(posixpath.join(container.directory, folder))
                 if PurePosixPath(old.source).is_relative_to(PurePosixPath(top, new.sub_path or "")):
-                    self._add_folder(new, top, self._list_users(old))
+                    self._add_folder(new, top, self._list_folder_users(old))
 
     def add_unmounted_volumes(self) -> None:
         names = {name.lower(): name for name in self._survey.volumes}
         for name in sorted({*self.volumes, *self._wanted.external} - self.copies.keys()):
             volume = self.volumes.get(name)
             source = names.get(name) if volume is None else volume.labels.get(COMPOSE_NAME_LABEL)
-            if source is not None and source in self._survey.volumes and self._is_local(name):
+            if source is not None and source in self._survey.volumes and self._is_local_volume(name):
                 self._add(self._make_volume_copy(name, source))
 
     def check_lost_data(self) -> Iterator[Note]:
         kept = list_host_paths(replace(self._wanted, volumes=self.volumes))
-        kept += [path for copy in self.copies.values() for path in _list_paths(copy)]
-        successors = map_successors(self._wanted)
+        kept += [path for copy in self.copies.values() for path in _list_copied_paths(copy)]
+        successors = map_replacement_containers(self._wanted)
         for container, mount in self._unmatched:
-            place, path = f"services.{container.service}", self._find_path(mount)
+            place, path = f"services.{container.service}", self._find_host_path(mount)
             source = mount.source if mount.kind == "bind" else f"Docker volume {mount.source}"
             is_written = not mount.read_only and BindMount(host_path=path or "/", mount_path="/").holds_data
             # A Traefik service is in the file but has no replacement container, since routes take over its job.
@@ -258,7 +260,7 @@ class _Planner:
             self.volumes[name] if name in self.in_place else self._around.existing.get(name) or self.volumes.get(name)
         )
 
-    def _is_local(self, name: str) -> bool:
+    def _is_local_volume(self, name: str) -> bool:
         """Return whether the volume is of type local, or does not exist yet.
 
         Other volume types need no copy: they refer to the same files as before, or the client uploads their files.
@@ -266,17 +268,17 @@ class _Planner:
         volume = self._find_volume(name)
         return volume is None or volume.type == "local"
 
-    def _find_path(self, mount: Mount) -> str:
+    def _find_host_path(self, mount: Mount) -> str:
         """Return the host path of a mount's directory or file, or "" if its data is not on the node."""
         return mount.source if mount.kind == "bind" else self._survey.volumes.get(mount.source, "")
 
     def _has_source(self, mount: Mount, path: str) -> bool:
         return normalize_path(path) in (
-            normalize_path(self._find_path(mount) or "."),
+            normalize_path(self._find_host_path(mount) or "."),
             self._survey.locate(mount.source),
         )
 
-    def _list_users(self, mount: Mount) -> list[str]:
+    def _list_folder_users(self, mount: Mount) -> list[str]:
         """List the other users of a bind-mounted folder.
 
         The stack itself counts if its compose file also mounts the folder, or a part of it, as a host path.
@@ -285,7 +287,7 @@ class _Planner:
         own = (each for each in self._host_paths if PurePosixPath(self._survey.locate(each)).is_relative_to(top))
         return self._shared.get(mount.source) or [f"the stack's mount of {each}" for each in own]
 
-    def _check_upload(self, container: ProjectContainer, old: Mount, *, is_directory: bool) -> None:
+    def _check_uploaded_mount(self, container: ProjectContainer, old: Mount, *, is_directory: bool) -> None:
         """Refuse or warn if a mount whose files the client uploaded is writable or shared.
 
         The client read the files, to send them as configs or secrets, while the project was still running.
@@ -304,7 +306,7 @@ class _Planner:
     def _add_mount(self, container: ProjectContainer, old: Mount, new: VolumeMount) -> None:
         if (volume := self._find_volume(new.name)) is not None and volume.type != "local":
             if volume.type == "folder" and old.kind == "bind":
-                self._check_upload(container, old, is_directory=True)
+                self._check_uploaded_mount(container, old, is_directory=True)
             elif volume.type == "hostpath":
                 path = str(PurePosixPath(volume.path or "", new.sub_path or ""))
                 self._unmatched += (
@@ -312,7 +314,7 @@ class _Planner:
                     if self._has_source(old, path) or self._has_source(old, volume.path or "")
                     else [(container, old)]
                 )
-            elif self._find_path(old):
+            elif self._find_host_path(old):
                 self._unmatched.append((container, old))
             return
         if old.kind == "volume":
@@ -322,9 +324,9 @@ class _Planner:
         depth = len(source.parts) - len(parts)
         if depth < 1 or source.parts[depth:] != parts:
             text = f"{container.name} has {source} at {old.target}, and the file has {new.sub_path}"
-            self._refuse(new.name, f"{text}: run `docker compose up -d` first")
+            self._add_volume_refusal(new.name, f"{text}: run `docker compose up -d` first")
             return
-        self._add_folder(new, str(PurePosixPath(*source.parts[:depth])), self._list_users(old))
+        self._add_folder(new, str(PurePosixPath(*source.parts[:depth])), self._list_folder_users(old))
 
     def _add_folder(self, new: VolumeMount, directory: str, users: Sequence[str]) -> None:
         """Copy a folder, or use it in place if it has other `users`."""
@@ -335,9 +337,13 @@ class _Planner:
             self._add(AdoptedVolume(name=name, directory=directory, parts=parts))
         elif name in self._around.existing:
             remove = f"hivemind volume rm {name} -n {self._stack}"
-            self._refuse(name, f"{shared}, and this volume has a separate copy: save what you need, and run `{remove}`")
+            self._add_volume_refusal(
+                name, f"{shared}, and this volume has a separate copy: save what you need, and run `{remove}`"
+            )
         elif self._around.folders is None or name in self.copies or name not in self.volumes:
-            self._refuse(name, f"{shared}: mount it by its path, with version 0.8.0 or later of the command line")
+            self._add_volume_refusal(
+                name, f"{shared}: mount it by its path, with version 0.8.0 or later of the command line"
+            )
         else:
             volume, node_id = self.volumes[name], self._around.node_id
             labels = {**volume.labels, FOLDER_LABEL: "true"}
@@ -352,12 +358,14 @@ class _Planner:
     def _add_note(self, container: ProjectContainer, text: str, *, refused: bool = False) -> None:
         self.notes.append(Note(f"services.{container.service}", text, refused))
 
-    def _add_anonymous(self, old: Mount, owner: AnonymousOwner) -> None:
+    def _add_anonymous_volume(self, old: Mount, owner: AnonymousOwner) -> None:
         # The name is deterministic, so the plan can show it and a retry creates no additional volume.
         prefix = re.sub(r"[^a-z0-9]+", "-", owner.app)[:_MAX_PREFIX].strip("-")
         shared = (each.name for each in self.copies.values() if each.owner and each.docker_volume == old.source)
         if other := next(shared, None):
-            self._refuse(other, "several containers share this anonymous volume: give it a name in the file")
+            self._add_volume_refusal(
+                other, "several containers share this anonymous volume: give it a name in the file"
+            )
             return
         name = f"{prefix}-{owner.slot}-{hashlib.sha256(old.source.encode()).hexdigest()[:10]}"
         labels = {APP_LABEL: owner.app, PATH_LABEL: owner.path, LABEL: self._stack}
@@ -366,13 +374,17 @@ class _Planner:
 
     def _make_volume_copy(self, name: str, source: str) -> AdoptedVolume:
         if not (directory := self._survey.volumes.get(source, "")):
-            self._refuse(name, f"Docker volume {source} has no files on the node: declare it with its `driver_opts`")
+            self._add_volume_refusal(
+                name, f"Docker volume {source} has no files on the node: declare it with its `driver_opts`"
+            )
         return AdoptedVolume(name=name, directory=directory, docker_volume=source)
 
     def _add(self, copy: AdoptedVolume) -> None:
         known = self.copies.get(copy.name, copy)
         if known.directory != copy.directory:
-            self._refuse(copy.name, f"expected one source, got {describe_source(known)} and {describe_source(copy)}")
+            self._add_volume_refusal(
+                copy.name, f"expected one source, got {describe_copy_source(known)} and {describe_copy_source(copy)}"
+            )
             return
         self.copies[copy.name] = replace(known, parts=_merge_subpaths(known.parts, copy.parts))
         # An external volume does not belong to the stack, so `stack rm --volumes` keeps it.
@@ -380,7 +392,7 @@ class _Planner:
         labels = {} if copy.docker_volume else {FOLDER_LABEL: "true"}
         self.volumes[copy.name] = replace(volume, labels={**volume.labels, **labels})
 
-    def _refuse(self, volume: str, text: str) -> None:
+    def _add_volume_refusal(self, volume: str, text: str) -> None:
         self.notes.append(Note(f"volumes.{volume}", text, refused=True))
 
 

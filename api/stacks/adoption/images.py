@@ -38,7 +38,7 @@ def pin_running_images(
     def keep(new: C) -> C:
         own = [each for each in containers if each.service.lower() == new.name]
         place = f"services.{new.name}.image"
-        if _normalise(new.image.partition("@")[0]) in map(_normalise, built):
+        if _normalise_image_reference(new.image.partition("@")[0]) in map(_normalise_image_reference, built):
             notes.extend(Note(place, f"is built from the folder, and replaces that of {each.name}") for each in own[:1])
             return new
         if (old := _find_container_with_image(new.image, own or containers)) is None:
@@ -56,7 +56,9 @@ def pin_running_images(
         digests = [
             digest_in(each) for each in image.get("RepoDigests") or () if repository(each) == repository(new.image)
         ]
-        has_moved = _normalise(new.image) not in map(_normalise, image.get("RepoTags") or ())
+        has_moved = _normalise_image_reference(new.image) not in map(
+            _normalise_image_reference, image.get("RepoTags") or ()
+        )
         if digests and new.image not in taken and new.pull_policy != "never":
             return replace(new, image_digest=digests[0], image_architectures=[architecture(image["Architecture"])])
         if has_moved or new.image in taken:
@@ -77,9 +79,12 @@ def pin_running_images(
 
 
 def _find_container_with_image(image: str, containers: Sequence[ProjectContainer]) -> ProjectContainer | None:
-    return next((each for each in containers if _normalise(each.image) == _normalise(image)), None)
+    return next(
+        (each for each in containers if _normalise_image_reference(each.image) == _normalise_image_reference(image)),
+        None,
+    )
 
 
-def _normalise(image: str) -> tuple[str, str]:
+def _normalise_image_reference(image: str) -> tuple[str, str]:
     """Return an image reference as (repository, digest), or as (repository, tag) if it has no digest."""
     return repository(image), digest_in(image) or tagged(image).rpartition(":")[2]

@@ -24,18 +24,18 @@ from api.stacks.adoption.container_comparison import ContainerPair, list_differe
 from api.stacks.adoption.cut_connections import list_disconnections, warn_about_stopped_neighbours
 from api.stacks.adoption.data_plan import (
     CopyPlanContext,
-    describe_source,
+    describe_copy_source,
     list_host_paths,
     list_hostnames,
-    map_successors,
-    plan_copies,
+    map_replacement_containers,
+    plan_data_copies,
 )
 from api.stacks.adoption.images import pin_running_images
 from api.stacks.adoption.messages import AdoptionCopy, AdoptionInputs, AdoptionPlan, AdoptionRequest
 from api.stacks.adoption.project_search import inspect_project
-from api.stacks.adoption.shared_data import PathUse, list_uses, map_shared_paths
+from api.stacks.adoption.shared_data import HostPathUse, list_host_path_uses, map_shared_paths
 from api.views.stack import FOLDER_LABEL
-from consensus.apply.adopted_volumes import explain_unbindable
+from consensus.apply.adopted_volumes import explain_bind_blocker
 from consensus.log.features import ADOPTED_PROJECTS, ADOPTIONS
 from consensus.model.adoption import AdoptedProject, Adoption
 from consensus.model.app_spec import AppSpec
@@ -43,37 +43,39 @@ from consensus.model.data_paths import is_within
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import NAME_PATTERN, short
 from consensus.model.volume import Volume
-from consensus.outcomes import refuse_level
-from consensus.queries.backups.host_path_backups import map_mounted
+from consensus.outcomes import refuse_feature_level
+from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
 from consensus.queries.stacks.adoptions import map_adopted_projects
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.adoption.inspection import get_field
 from runtime.adoption.inventory import ProjectContainer, ProjectSurvey
-from runtime.adoption.journals import advise_database_move, plan_copy
+from runtime.adoption.journals import advise_database_move, make_copy_out_command
 
 
-def _authorise(call: Call) -> None:
+def _authorise_adoption(call: Call) -> None:
     if not call.author.may_change_nodes:
         raise PermissionDenied(
             f"adopt: it reads files of a node and stops its containers, so it needs permission"
-            f" {call.author.lacked_permission}"
+            f" {call.author.missing_permission_text}"
         )
     if call.state.feature_level < ADOPTIONS:
-        raise translate_refusal(refuse_level(call.state.feature_level, ADOPTIONS))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, ADOPTIONS))
 
 
-async def describe_inputs(call: Call, stack: str, directory: str, services: Collection[str]) -> AdoptionInputs:
+async def describe_adoption_inputs(call: Call, stack: str, directory: str, services: Collection[str]) -> AdoptionInputs:
     """Return what a client needs to prepare an adoption: the project's node, shared paths and images.
 
     Raises ApiError.
     """
-    _authorise(call)
+    _authorise_adoption(call)
     if (found := await inspect_project(call, stack, directory, services)) is None:
         return AdoptionInputs()
     node_id, survey = found
-    shared = await trio.to_thread.run_sync(map_shared_paths, survey, _list_uses(call.state, stack, node_id, survey))
+    shared = await trio.to_thread.run_sync(
+        map_shared_paths, survey, _list_host_path_uses(call.state, stack, node_id, survey)
+    )
     mounts = ((each, mount.source) for each in survey.containers for mount in each.mounts if mount.source in shared)
     paths = {posixpath.relpath(source, each.directory) if each.directory else source for each, source in mounts}
     images = {each.service: each.image for each in sorted(survey.containers, key=lambda each: each.is_running)}
@@ -94,7 +96,7 @@ async def plan_adoption(
     The returned objects include a note for each difference from the running project. `services` holds the service names
     in the compose file. Raises ApiError.
     """
-    _authorise(call)
+    _authorise_adoption(call)
     options = request or AdoptionRequest()
     if (found := await inspect_project(call, stack, options.directory, services)) is None:
         note = Note("adopt", "ignored: the stack already has services, and no compose project of its name runs")
@@ -104,12 +106,12 @@ async def plan_adoption(
     around = CopyPlanContext(
         node_id=node_id,
         existing=existing,
-        uses=_list_uses(state, stack, node_id, survey),
+        uses=_list_host_path_uses(state, stack, node_id, survey),
         folders=None if request is None else request.folders,
         services=set(map(str.lower, services)),
     )
-    wanted, copies = await trio.to_thread.run_sync(plan_copies, stack, wanted, survey, around)
-    project = _describe_project(state, stack, node_id, wanted, survey)
+    wanted, copies = await trio.to_thread.run_sync(plan_data_copies, stack, wanted, survey, around)
+    project = _make_adopted_project_record(state, stack, node_id, wanted, survey)
     adoption = Adoption(
         node_id=node_id,
         containers=tuple(each.as_adopted() for each in survey.containers),
@@ -118,7 +120,7 @@ async def plan_adoption(
         project=project,
     )
     present = replace(adoption, volumes=tuple(each for each in copies if each.name in existing))
-    if reason := explain_unbindable(state, stack, present):
+    if reason := explain_bind_blocker(state, stack, present):
         raise Conflict(f"adopt: {reason}")
     wanted = wanted if project is None else add_aliases(wanted, project.aliases)
     notes = [
@@ -131,7 +133,7 @@ async def plan_adoption(
             lambda: [*list_replica_notes(wanted, survey), *list_difference_notes(wanted, survey)]
         ),
     ]
-    held = set(image_pins.pin_held_images(state, wanted.workloads, stack).resolved)
+    held = set(image_pins.resolve_from_cluster_registry(state, wanted.workloads, stack).resolved)
     taken = held | await _list_images_also_in_registry(call, stack, node_id, survey)
     # An older client sends no `request`, and has built every service that has `build`.
     wanted = pin_running_images(wanted, survey, taken, built=held if request is None else request.built_images)
@@ -143,19 +145,21 @@ def describe_plan(stack: str, wanted: DesiredObjects, adoption: Adoption) -> Ado
         node_id=adoption.node_id,
         project=stack if adoption.project is None else adoption.project.name,
         containers=[each.name for each in adoption.containers],
-        copies=[AdoptionCopy(volume=each.name, source=describe_source(each)) for each in adoption.volumes],
+        copies=[AdoptionCopy(volume=each.name, source=describe_copy_source(each)) for each in adoption.volumes],
         host_paths=list_host_paths(wanted),
         in_place=[name for name, it in wanted.volumes.items() if it.type == "hostpath" and FOLDER_LABEL in it.labels],
     )
 
 
-def _list_uses(state: State, stack: str, node_id: str, survey: ProjectSurvey) -> list[PathUse]:
-    mounted = ((other, map_mounted(state, other)) for other in state.stack_states if other != stack)
+def _list_host_path_uses(state: State, stack: str, node_id: str, survey: ProjectSurvey) -> list[HostPathUse]:
+    mounted = ((other, map_host_paths_to_nodes(state, other)) for other in state.stack_states if other != stack)
     paths = {path: other for other, found in mounted for path, nodes in found.items() if node_id in nodes or not nodes}
-    return list_uses(replace(survey, neighbours=[each for each in survey.neighbours if each.stack != stack]), paths)
+    return list_host_path_uses(
+        replace(survey, neighbours=[each for each in survey.neighbours if each.stack != stack]), paths
+    )
 
 
-def _describe_project(
+def _make_adopted_project_record(
     state: State, stack: str, node_id: str, wanted: DesiredObjects, survey: ProjectSurvey
 ) -> AdoptedProject | None:
     """Return the record to store about the adopted project, or None if the cluster's feature level is too low.
@@ -167,9 +171,9 @@ def _describe_project(
     namesakes = {each.directory for each in survey.neighbours if each.project == name and not each.is_one_off} - own
     if state.feature_level < ADOPTED_PROJECTS:
         if namesakes or name != stack:
-            raise translate_refusal(refuse_level(state.feature_level, ADOPTED_PROJECTS))
+            raise translate_refusal(refuse_feature_level(state.feature_level, ADOPTED_PROJECTS))
         return None
-    successors, aliases = map_successors(wanted), dict[str, tuple[str, ...]]()
+    successors, aliases = map_replacement_containers(wanted), dict[str, tuple[str, ...]]()
     for each in survey.containers:
         new, alias = successors.get(each.service.lower()), each.name.lower()
         if new is None or not isinstance(new.workload, AppSpec) or alias in new.workload.aliases:
@@ -194,12 +198,12 @@ def _list_connection_notes(
     state: State, stack: str, node_id: str, wanted: DesiredObjects, survey: ProjectSurvey, request: AdoptionRequest
 ) -> list[Note]:
     stacks = {
-        network: {state.apps[key].spec.namespace for key in state.get_members(lookups.BY_NETWORK["apps"], network)}
+        network: {state.apps[key].spec.namespace for key in state.get_indexed_keys(lookups.BY_NETWORK["apps"], network)}
         - {stack}
         for each in survey.containers
         for network in each.networks
     }
-    cut = list_disconnections(survey, map_successors(wanted), stacks, state.nodes[node_id].facts.address)
+    cut = list_disconnections(survey, map_replacement_containers(wanted), stacks, state.nodes[node_id].facts.address)
     adopted = {each.name for each in map_adopted_projects(state).values()}
     notes = (replace(note, refused=not request.allow_disconnect) for note in cut)
     return [*notes, *warn_about_stopped_neighbours(survey, adopted)]
@@ -225,7 +229,7 @@ def _list_missing_file_notes(survey: ProjectSurvey, request: AdoptionRequest) ->
 
 def list_difference_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield a note for each service whose configuration differs from its existing containers."""
-    successors = map_successors(wanted)
+    successors = map_replacement_containers(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None or each.is_one_off:
             continue
@@ -236,7 +240,7 @@ def list_difference_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iter
 
 def list_layer_data_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iterator[Note]:
     """Yield a refusal for each database or upload folder in a container's writable layer, which is not copied."""
-    successors = map_successors(wanted)
+    successors = map_replacement_containers(wanted)
     for each in survey.containers:
         if (new := successors.get(each.service.lower())) is None:
             continue
@@ -248,14 +252,16 @@ def list_layer_data_notes(wanted: DesiredObjects, survey: ProjectSurvey) -> Iter
                 continue
             noun = "a database" if data.kind == "database" else "uploads"
             advice = (
-                _advise_folder(each.name, data.folder) if data.folder else advise_database_move(each.name, data.path)
+                _advise_folder_move(each.name, data.folder)
+                if data.folder
+                else advise_database_move(each.name, data.path)
             )
             text = f"{each.name} has {noun} at {data.path}, outside any mount, which would be lost. {advice}"
             yield Note(place, text, refused=True)
 
 
-def _advise_folder(container: str, path: str) -> str:
-    folder, command = plan_copy(container, path)
+def _advise_folder_move(container: str, path: str) -> str:
+    folder, command = make_copy_out_command(container, path)
     return (
         f"Stop the container, run `{command}`, mount"
         f" ./{folder}/{posixpath.basename(path)} at {path} in the file, and run `docker compose up -d`. If it is not"
@@ -284,7 +290,7 @@ def _list_unreplaced_container_notes(
     wanted: DesiredObjects, containers: Sequence[ProjectContainer], *, prune: bool
 ) -> Iterator[Note]:
     """Yield a note for each running container that has no replacement in the stack."""
-    successors = map_successors(wanted)
+    successors = map_replacement_containers(wanted)
     for each in (each for each in containers if each.is_running):
         place = f"services.{each.service}"
         if each.is_one_off:

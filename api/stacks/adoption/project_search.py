@@ -42,13 +42,13 @@ async def inspect_project(
     if not any(found.values()) and directory.startswith("/"):
         found, _ = await call_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, directory)
     if not any(found.values()):
-        raise Conflict(f"adopt: {await _explain_absence(call, stack, silent)}")
+        raise Conflict(f"adopt: {await _explain_missing_project(call, stack, silent)}")
     running = [node_id for node_id, containers in found.items() if any(each.is_running for each in containers)]
-    node_id = _choose_node(call, stack, running or [node_id for node_id in found if found[node_id]])
+    node_id = _choose_project_node(call, stack, running or [node_id for node_id in found if found[node_id]])
     project, *more = sorted({each.project or stack for each in found[node_id]})
     if more:
         raise Conflict(
-            f"adopt: projects {_join([project, *more])} were started from {directory}: name one as the stack"
+            f"adopt: projects {_format_name_list([project, *more])} were started from {directory}: name one as the stack"
         )
     try:
         survey = await call.deps.nodes.call(node_id, SURVEY_PROJECT, project)
@@ -83,7 +83,7 @@ def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: 
     own = own or {path for path, names in groups.items() if not (names.isdisjoint(wanted) and directory)}
     if not own:
         raise Conflict(
-            f"adopt: the compose project of this name was started from {_join(sorted(groups))}, and has none of the"
+            f"adopt: the compose project of this name was started from {_format_name_list(sorted(groups))}, and has none of the"
             " file's services. If it is another project, give the stack another name"
         )
     namesakes = [each for each in survey.containers if each.directory not in own]
@@ -118,11 +118,11 @@ def _list_same_name_directories(state: State, stack: str) -> tuple[str, ...]:
     return () if project is None else project.namesakes
 
 
-async def _explain_absence(call: Call, stack: str, silent: Collection[NodeProblem]) -> str:
+async def _explain_missing_project(call: Call, stack: str, silent: Collection[NodeProblem]) -> str:
     volumes, _ = await call_nodes(call.state, call.deps.nodes, None, FIND_VOLUMES, stack)
     for node_id, names in volumes.items():
         if names:
-            found = f"Docker volumes on node {node_id} ({_join(names)})"
+            found = f"Docker volumes on node {node_id} ({_format_name_list(names)})"
             return f"compose project {stack} has {found}, but no containers: {_RECREATE_HINT}"
     unknown = "".join(f"; node {each.node_id} was not searched: {each.message}" for each in silent)
     return (
@@ -131,12 +131,14 @@ async def _explain_absence(call: Call, stack: str, silent: Collection[NodeProble
     )
 
 
-def _choose_node(call: Call, stack: str, node_ids: Sequence[str]) -> str:
+def _choose_project_node(call: Call, stack: str, node_ids: Sequence[str]) -> str:
     node_id = node_ids[0] if len(node_ids) == 1 else call.deps.nodes.node_id
     if node_id not in node_ids:
-        raise Conflict(f"adopt: nodes {_join(node_ids)} each have a project {stack!r}: run this on the one to adopt")
+        raise Conflict(
+            f"adopt: nodes {_format_name_list(node_ids)} each have a project {stack!r}: run this on the one to adopt"
+        )
     node = call.state.nodes[node_id]
-    if not (node.schedulable and node.belongs_to(call.state.find_node_tenant(stack))):
+    if not (node.schedulable and node.belongs_to(call.state.find_required_tenant_label(stack))):
         raise Conflict(f"adopt: node {node_id} has the project, but cannot run containers of stack {stack!r}")
     return node_id
 
@@ -155,12 +157,12 @@ async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
     async def ask(node_id: str) -> None:
         found = (await call_nodes(state, call.deps.nodes, node_id, FIND_PROJECT, project))[0].get(node_id, [])
         if containers := [each for each in found if adopted is None or each.directory not in adopted.namesakes]:
-            warnings[node_id] = _describe_project(state, stack, node_id, containers, is_first=is_first)
+            warnings[node_id] = _describe_competing_project(state, stack, node_id, containers, is_first=is_first)
         elif is_first and (
             names := (await call_nodes(state, call.deps.nodes, node_id, FIND_VOLUMES, stack))[0].get(node_id)
         ):
             warnings[node_id] = (
-                f"compose project {stack} has Docker volumes on node {node_id} ({_join(names)}), which this deploy does"
+                f"compose project {stack} has Docker volumes on node {node_id} ({_format_name_list(names)}), which this deploy does"
                 f" not copy. To start with their data, {_RECREATE_HINT}"
             )
 
@@ -171,7 +173,7 @@ async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
     return [text for _, text in sorted(warnings.items()) if text]
 
 
-def _describe_project(
+def _describe_competing_project(
     state: State, stack: str, node_id: str, containers: Sequence[ProjectContainer], *, is_first: bool
 ) -> str:
     running = [each for each in containers if each.is_running]
@@ -180,7 +182,7 @@ def _describe_project(
         return ""
     status = "runs" if running else "is stopped, but starts at boot" if returning else "is stopped"
     named = running or returning or containers
-    names = _join([each.name for each in named])
+    names = _format_name_list([each.name for each in named])
     start = f"compose project {named[0].project or stack} {status} on node {node_id} ({names})"
     if is_first:
         return (
@@ -192,7 +194,7 @@ def _describe_project(
     return f"{start}. {advise_removal(stack, running, list_shared_data(state, stack, running))}"
 
 
-def _join(names: Sequence[str]) -> str:
+def _format_name_list(names: Sequence[str]) -> str:
     return ", ".join(names[:_MAX_LISTED_NAMES]) + (
         f" and {len(names) - _MAX_LISTED_NAMES} more" if names[_MAX_LISTED_NAMES:] else ""
     )

@@ -6,26 +6,31 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.http.errors import translate_refusal
-from api.stacks.catalog.images import Images
-from api.stacks.catalog.layout import Layout
+from api.stacks.catalog.images import ImageMetadataCache
+from api.stacks.catalog.layout import ProjectDraft
 from api.stacks.catalog.model import TemplateInstallBody
-from api.stacks.catalog.mounts import correct_mounts, find_corrections, map_storage
-from api.stacks.catalog.ports import check_ports, choose_route_ports, list_published, remap_ports
-from api.stacks.catalog.protection import add_databases, add_volume_default, can_protect, has_replicas
+from api.stacks.catalog.mounts import correct_mounts, find_mount_corrections, map_service_storage
+from api.stacks.catalog.ports import check_ports, choose_route_ports, list_published_ports, remap_ports
+from api.stacks.catalog.protection import (
+    add_volume_default,
+    can_fail_over_volumes,
+    enable_managed_databases,
+    has_replicas,
+)
 from api.stacks.catalog.records import Record
 from consensus.log.features import ADAPTED_TEMPLATES
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.volumes.volume_groups import count_pool_hosts
 from consensus.store.state import State
 
 
-def adapt(
+def adapt_template_project(
     state: State,
     stack: str,
-    layout: Layout,
+    layout: ProjectDraft,
     wanted: DesiredObjects,
     *,
-    images: Images,
+    images: ImageMetadataCache,
     body: TemplateInstallBody,
     record: Record,
     is_new: bool,
@@ -39,20 +44,20 @@ def adapt(
     # update.
     can_record = state.feature_level >= ADAPTED_TEMPLATES
     if (body.ports or body.durable_responses) and not can_record:
-        raise translate_refusal(refuse_level(state.feature_level, ADAPTED_TEMPLATES))
-    check_ports(body.ports, list_published(layout))
+        raise translate_refusal(refuse_feature_level(state.feature_level, ADAPTED_TEMPLATES))
+    check_ports(body.ports, list_published_ports(layout))
     protect = record.protect if body.protect is None else body.protect
-    protect = (can_protect(state, stack) or None) if protect is None else protect
+    protect = (can_fail_over_volumes(state, stack) or None) if protect is None else protect
     exposed = {name: ports for name, app in wanted.apps.items() if (ports := images.facts[app.image].ports)}
     guessed = {each.service.lower() for each in layout.guesses}
     exposed = {name: ports for name, ports in (record.exposed | exposed).items() if name in guessed}
     record = replace(record, protect=protect, ports=record.ports | body.ports, exposed=exposed)
     if body.durable_responses is not None:
         record = replace(record, durable_responses=body.durable_responses)
-    storage = map_storage(wanted, images.facts)
+    storage = map_service_storage(wanted, images.facts)
     if is_new and can_record:
         pooled = count_pool_hosts(state, stack) > 0 and (protect is not False or body.backups is not None)
-        record = replace(record, pooled=pooled, mounts=find_corrections(storage))
+        record = replace(record, pooled=pooled, mounts=find_mount_corrections(storage))
 
     remap_ports(layout, record.ports)
     choose_route_ports(layout, record.exposed)
@@ -72,5 +77,5 @@ def adapt(
     if protect or (protect is None and record.pooled):
         in_volumes = (name for name, each in storage.items() if each.volume)
         managed = (name for name, app in images.running.items() if app.database)
-        add_databases(layout, wanted, {*in_volumes, *record.mounts, *managed})
+        enable_managed_databases(layout, wanted, {*in_volumes, *record.mounts, *managed})
     return record

@@ -10,8 +10,8 @@ from functools import partial
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
-from api.stacks.catalog.layout import Layout
-from api.stacks.catalog.values import Values, is_within
+from api.stacks.catalog.layout import ProjectDraft
+from api.stacks.catalog.values import Values, is_within_domain
 from consensus.model.expansion import Allowance, get_allowance
 
 _EXAMPLE_HOST = re.compile(r"(?:([\w.-]+)\.)?(?:your-?domain|example)\.(?:com|org|net)")
@@ -23,7 +23,7 @@ _ORIGIN = re.compile(
 _SECURE = {"http": "https", "https": "https", "ws": "wss", "wss": "wss"}
 
 
-def move_hosts(layout: Layout, values: Values) -> None:
+def move_hosts(layout: ProjectDraft, values: Values) -> None:
     """Move routes such as ``web-DOMAIN`` and ``web.yourdomain.com`` under the user's domain.
 
     Such hosts may belong to someone else.
@@ -34,11 +34,11 @@ def move_hosts(layout: Layout, values: Values) -> None:
     domain = values.shown_domain
     for host in hosts:
         example = _EXAMPLE_HOST.fullmatch(host)
-        if host in chosen or is_within(host, values.domain) or (values.hosts and is_within(host, domain)):
+        if host in chosen or is_within_domain(host, values.domain) or (values.hosts and is_within_domain(host, domain)):
             continue
         if host.endswith(f"-{domain}"):
             label = host.removesuffix(f"-{domain}")
-        elif example and values.offer_domain():
+        elif example and values.request_optional_domain():
             label = example[1] or "app"
         else:
             continue
@@ -55,10 +55,10 @@ def move_hosts(layout: Layout, values: Values) -> None:
         def move(found: re.Match[str]) -> str:
             return get_allowance().spend_text(moves[found[0]]) if found[0] in moves else found[0]
 
-        layout.change_texts(partial(re.compile(r"\w[\w.-]*").sub, move))
+        layout.transform_strings(partial(re.compile(r"\w[\w.-]*").sub, move))
 
 
-def require_https(layout: Layout, values: Values) -> None:
+def rewrite_urls_to_https(layout: ProjectDraft, values: Values) -> None:
     """Rewrite the stack's public URLs to HTTPS without the container's port, since browsers block mixed content."""
     variables, allowance = dict(layout.variables), Allowance("variables")
     hosts = {*values.hosts, *(host for host, _ in layout.routes)}
@@ -69,7 +69,7 @@ def require_https(layout: Layout, values: Values) -> None:
         except ComposeError:
             return text  # A config file has its own syntax, and the loader reports errors in the compose file.
 
-    ports = (each for name in layout.services for each in layout.list_items(name, "ports"))
+    ports = (each for name in layout.services for each in layout.get_service_list(name, "ports"))
     mappings = (f"{each.get('published')}:" if isinstance(each, dict) else str(each) for each in ports)
     published = {part for each in mappings for part in resolve(each).split(":")[:-1]}
 
@@ -82,4 +82,4 @@ def require_https(layout: Layout, values: Values) -> None:
             return found[0]
         return f"{found['scheme'] if scheme == _SECURE[scheme] else _SECURE[scheme]}://{found['host']}"
 
-    layout.change_texts(partial(_ORIGIN.sub, change))
+    layout.transform_strings(partial(_ORIGIN.sub, change))

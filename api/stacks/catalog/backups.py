@@ -9,13 +9,13 @@ from msgspec import Struct
 
 from api.dispatch.batch import Operation
 from api.stacks.catalog.model import DEFAULT_KEEP, TemplateBackups
-from api.stacks.catalog.mounts import Storage
+from api.stacks.catalog.mounts import ServiceStorage
 from api.stacks.catalog.protection import PlannedVolume
-from api.views.backup import ScheduleBody, warn_of_retention
+from api.views.backup import ScheduleBody, warn_of_missing_retention
 from consensus.log.features import ADAPTED_TEMPLATES
 from consensus.model.backup import BackupSpec, DirectoryTarget, Dump
 from consensus.model.backup_policy import OFF
-from consensus.model.namespace import format_for_command, name_from, qualified
+from consensus.model.namespace import format_for_command, make_valid_name, qualified
 from consensus.queries.backups.stack_backups import explain_suspension, get_schedule, get_stack_backup
 from consensus.store.state import State
 
@@ -35,7 +35,7 @@ def plan_backups(
     state: State,
     stack: str,
     volumes: Mapping[str, PlannedVolume],
-    storage: Mapping[str, Storage],
+    storage: Mapping[str, ServiceStorage],
     backups: TemplateBackups | None,
 ) -> BackupPlan:
     """Plan a backup schedule for each volume that has none, leaving existing schedules unchanged.
@@ -56,7 +56,7 @@ def plan_backups(
             ]
         elif backups is not None:
             body = ScheduleBody(
-                name=qualified(stack, name_from(f"{stack}-{name}")),
+                name=qualified(stack, make_valid_name(f"{stack}-{name}")),
                 volume=qualified(stack, name),
                 schedule=backups.schedule,
                 target=backups.target,
@@ -76,7 +76,10 @@ def plan_backups(
         has_schedules |= bool(schedules)
         for each in schedules:
             plan.sentences.append(_describe_schedule(name, volume, each))
-            plan.warnings += [*warn_of_retention(each, stack), *_warn_of_live_files(stack, name, volume, each)]
+            plan.warnings += [
+                *warn_of_missing_retention(each, stack),
+                *_warn_of_inconsistent_backup(stack, name, volume, each),
+            ]
     if backups is not None and not volumes:
         plan.sentences.append("No backup schedule is created, because the template has no local volume.")
     elif backups is not None and plan.operations:
@@ -87,12 +90,12 @@ def plan_backups(
             if isinstance(backups.target, DirectoryTarget)
             else "A versioned bucket keeps deleted backups until a lifecycle rule removes noncurrent versions."
         )
-    if sentence := _describe_policy(state, stack, volumes, has_schedules=has_schedules):
+    if sentence := _describe_backup_policy(state, stack, volumes, has_schedules=has_schedules):
         plan.sentences.append(sentence)
     return plan
 
 
-def _describe_policy(state: State, stack: str, volumes: Collection[str], *, has_schedules: bool) -> str:
+def _describe_backup_policy(state: State, stack: str, volumes: Collection[str], *, has_schedules: bool) -> str:
     """Describe whether the cluster's backup policy covers the application.
 
     Returns "" during an upgrade, when the cluster cannot have a policy yet.
@@ -111,7 +114,7 @@ def _describe_policy(state: State, stack: str, volumes: Collection[str], *, has_
     )
 
 
-def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, Storage]) -> Dump | None:
+def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, ServiceStorage]) -> Dump | None:
     """Return the dump settings for the volume's database, or None if a file backup is the right choice."""
     if volume.database and volume.is_pooled:
         return None
@@ -139,7 +142,9 @@ def _describe_schedule(name: str, volume: PlannedVolume, spec: BackupSpec | Sche
     return f"Volume {name} is backed up {spec.schedule}, as {how}. {kept}"
 
 
-def _warn_of_live_files(stack: str, name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody) -> Iterator[str]:
+def _warn_of_inconsistent_backup(
+    stack: str, name: str, volume: PlannedVolume, spec: BackupSpec | ScheduleBody
+) -> Iterator[str]:
     if spec.dump is None and not volume.is_pooled:
         advice = (
             f"`hivemind volume update {format_for_command(name, stack)} --pooled` moves it there, with one restart"

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.stacks.catalog.values import Values, is_within
+from api.stacks.catalog.values import Values, is_within_domain
 from consensus.model.http_route import OFF
 
 _ORIGIN = re.compile(r"\b(?P<scheme>https?|wss?)://(?:[^\s/@,;]*+@)?(?P<host>[\w.-]++)(?::(?P<port>[0-9]+))?")
@@ -19,14 +19,14 @@ _PLACEHOLDER = re.compile(
 _EXAMPLE_HOST = re.compile(r"(?:\A|://)((?:[\w-]++\.){0,8}example\.(?:com|org|net))(?![\w.-])")
 
 
-def list_problems(wanted: DesiredObjects, values: Values, hints: Mapping[str, str]) -> list[str]:
+def list_template_problems(wanted: DesiredObjects, values: Values, hints: Mapping[str, str]) -> list[str]:
     """Return a warning for each problem. `hints` maps a route's host to advice on how to move it."""
     routes = [route for app in wanted.apps.values() for route in app.routes]
     routed = {route.domain for route in routes}
     problems = [
         f"route {host} is outside your domain: {hints.get(host, 'change it in the compose file unless you own it')}"
         for host in sorted(routed - set(values.plain.values()))
-        if not is_within(host, values.domain)
+        if not is_within_domain(host, values.domain)
     ]
     problems += [f"route http://{each.domain} is not HTTPS" for each in routes if each.tls == OFF]
     for app in wanted.workloads:
@@ -47,14 +47,14 @@ def _check_variable(text: str, values: Values, routed: set[str]) -> Iterator[str
     if _BROKEN_URL.match(text):
         yield "its URL has no valid host"
     examples = (host for host in _EXAMPLE_HOST.findall(text) if host not in routed)
-    if _PLACEHOLDER.search(text) or any(not is_within(host, values.domain) for host in examples):
+    if _PLACEHOLDER.search(text) or any(not is_within_domain(host, values.domain) for host in examples):
         yield "its value looks like a placeholder; set your own"
 
 
 def _check_urls(text: str, domain: str, routed: set[str]) -> Iterator[str]:
     for scheme, host, port in _ORIGIN.findall(text):
         origin = f"{scheme}://{host}{f':{port}' if port else ''}"
-        if host not in routed and not (domain and (is_within(host, domain) or host.endswith(f"-{domain}"))):
+        if host not in routed and not (domain and (is_within_domain(host, domain) or host.endswith(f"-{domain}"))):
             continue
         if scheme in ("http", "ws"):
             yield f"{origin} is not HTTPS, so browsers may block it"

@@ -13,15 +13,15 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from api.stacks.catalog.layout import Layout, TemplateMetadata, list_pairs, map_texts, split_mount
+from api.stacks.catalog.layout import ProjectDraft, TemplateMetadata, list_environment_pairs, map_strings, split_mount
 from api.stacks.catalog.values import (
     CENTURY_S,
     LETTERS,
     Values,
     make_base64,
     make_hex,
-    make_text,
-    make_user,
+    make_random_string,
+    make_random_username,
     sign_token,
 )
 from consensus.model.expansion import spend
@@ -33,14 +33,14 @@ _SYMBOLS = LETTERS + "!#%*+-=?^_~"
 commands.
 """
 _SECRETS: Mapping[str, Callable[[], str]] = {
-    **{f"BASE64_{size}": partial(make_text, size) for size in (32, 64, 128)},
+    **{f"BASE64_{size}": partial(make_random_string, size) for size in (32, 64, 128)},
     **{f"REALBASE64_{size}": partial(make_base64, size) for size in (32, 64, 128)},
     **{f"HEX_{size}": partial(make_hex, size) for size in (32, 64, 128)},
-    "PASSWORD_64": partial(make_text, 64),
-    "PASSWORDWITHSYMBOLS_64": lambda: f"aA1-{make_text(60, _SYMBOLS)}",
-    "PASSWORDWITHSYMBOLS": lambda: f"aA1-{make_text(28, _SYMBOLS)}",
-    "PASSWORD": partial(make_text, 32),
-    "BASE64": partial(make_text, 32),
+    "PASSWORD_64": partial(make_random_string, 64),
+    "PASSWORDWITHSYMBOLS_64": lambda: f"aA1-{make_random_string(60, _SYMBOLS)}",
+    "PASSWORDWITHSYMBOLS": lambda: f"aA1-{make_random_string(28, _SYMBOLS)}",
+    "PASSWORD": partial(make_random_string, 32),
+    "BASE64": partial(make_random_string, 32),
     "REALBASE64": partial(make_base64, 32),
 }
 """Secret generators, keyed by the word after ``SERVICE_``, longer words first. ``BASE64`` means letters and digits."""
@@ -71,7 +71,7 @@ class _Endpoint(NamedTuple):
     port: str
 
 
-def describe(text: str) -> TemplateMetadata:
+def read_metadata(text: str) -> TemplateMetadata:
     header = _read_header(text)
     return TemplateMetadata(
         description=header.get("slogan", ""),
@@ -82,27 +82,29 @@ def describe(text: str) -> TemplateMetadata:
     )
 
 
-def build_layout(name: str, text: str, values: Values) -> Layout:
+def build_layout(name: str, text: str, values: Values) -> ProjectDraft:
     """Convert the template file `name`, with contents `text`, into a compose project. Raises BrokenTemplate."""
-    layout = Layout(name, text, merges_lists=True)
+    layout = ProjectDraft(name, text, merges_lists=True)
     for key, service in layout.services.items():
         # This key only hides the service from Coolify's status.
         service.pop("exclude_from_hc", None)
         service.setdefault("restart", "unless-stopped")
         service.setdefault("env_file", ".env")
-        service["volumes"] = [_lay_out_mount(layout, mount) for mount in layout.list_items(key, "volumes")]
-    declared = list(_take_declarations(layout))
-    defaults, required = _find_uses(layout)
+        service["volumes"] = [_convert_mount(layout, mount) for mount in layout.get_service_list(key, "volumes")]
+    declared = list(_extract_domain_variables(layout))
+    defaults, required = _find_variable_defaults(layout)
     endpoints = list(_list_endpoints(layout, defaults))
     addresses = _add_routes(layout, values, declared, endpoints, _read_header(text).get("port", "").partition(",")[0])
     for variable, url in _add_endpoints(layout, values, endpoints, addresses).items():
         defaults[variable] = defaults[variable] or url
     for variable, default in defaults.items():
         if domain := _DOMAIN.fullmatch(variable):
-            address = addresses.get(_name_domain(domain)) or _name_host(values, _name_domain(domain), not addresses)
+            address = addresses.get(_get_domain_key(domain)) or _choose_hostname(
+                values, _get_domain_key(domain), not addresses
+            )
             spend(size=len(address))
             layout.variables[variable] = f"https://{address}" if domain["kind"] == "URL" else address
-        elif (made := _generate(variable, layout, values)) is not None:
+        elif (made := _generate_magic_variable(variable, layout, values)) is not None:
             layout.variables[variable] = made
         elif value := values.choose(variable, default or "", is_required=variable in required and not default):
             layout.variables[variable] = value
@@ -116,7 +118,7 @@ def _read_header(text: str) -> dict[str, str]:
     return {key.lower(): value.strip() for key, value in reversed(lines)}
 
 
-def _lay_out_mount(layout: Layout, mount: Any) -> Any:
+def _convert_mount(layout: ProjectDraft, mount: Any) -> Any:
     """Convert a mount to standard compose syntax, adding its file or volume to `layout`."""
     source, target, mode = split_mount(mount)
     if isinstance(mount, dict) and mount.get("content") is not None:
@@ -132,7 +134,7 @@ def _lay_out_mount(layout: Layout, mount: Any) -> Any:
 
 
 def _add_routes(
-    layout: Layout,
+    layout: ProjectDraft,
     values: Values,
     declared: list[tuple[str, re.Match[str], str]],
     endpoints: list[_Endpoint],
@@ -143,16 +145,16 @@ def _add_routes(
     # its address.
     declared.sort(key=lambda each: (not each[1]["port"], each[1]["port"] != usual_port))
     fitting = (domain for _, domain, _ in declared if domain["port"] in (usual_port, None) or not usual_port)
-    main = next(map(_name_domain, (*fitting, *(each[1] for each in declared))), "")
+    main = next(map(_get_domain_key, (*fitting, *(each[1] for each in declared))), "")
     addresses: dict[str, str] = {}
     known_ports = {(each.service, each.name): each.port for each in endpoints}
     for service, domain, path in declared:
-        name = _name_domain(domain)
-        host = _name_host(values, name, name == main)
+        name = _get_domain_key(domain)
+        host = _choose_hostname(values, name, name == main)
         if (host, path.rstrip("/")) not in layout.routes:
             port = domain["port"] or known_ports.get((service, name))
             is_main, strips = name == main, service not in _KEEPS_PATH
-            port = port or _find_own_port(layout, service, usual_port, is_main=is_main)
+            port = port or _find_service_port(layout, service, usual_port, is_main=is_main)
             # A fallback for an image that cannot be read. The header's port belongs to the main service.
             checked = [] if is_main else _CHECKED_PORT.findall(str(layout.services[service].get("healthcheck")))
             likely = checked[0] if checked and usual_port not in checked else usual_port
@@ -171,16 +173,16 @@ def _add_routes(
     return addresses
 
 
-def _find_own_port(layout: Layout, service: str, usual_port: str, *, is_main: bool) -> str:
+def _find_service_port(layout: ProjectDraft, service: str, usual_port: str, *, is_main: bool) -> str:
     """Return the service's own port for a domain that specifies none, or "" to use the image's port."""
-    exposed = [str(each).partition("/")[0] for each in layout.list_items(service, "expose")]
+    exposed = [str(each).partition("/")[0] for each in layout.get_service_list(service, "expose")]
     # A setting may have moved the app from the image's port to the header's.
     if is_main and usual_port and (exposed or usual_port in re.findall(r"\w+", str(layout.services[service]))):
         return usual_port
     return usual_port if usual_port in exposed else next(iter(exposed), "")
 
 
-def _list_endpoints(layout: Layout, used: Container[str]) -> Iterator[_Endpoint]:
+def _list_endpoints(layout: ProjectDraft, used: Container[str]) -> Iterator[_Endpoint]:
     for name, service in layout.services.items():
         repository = re.split("[:@]", str(service.get("image")).rpartition("/")[2])[0]
         endpoints = [_Endpoint(name, *each) for each in _ENDPOINTS.get(repository, ())]
@@ -189,10 +191,10 @@ def _list_endpoints(layout: Layout, used: Container[str]) -> Iterator[_Endpoint]
 
 
 def _add_endpoints(
-    layout: Layout, values: Values, endpoints: list[_Endpoint], addresses: dict[str, str]
+    layout: ProjectDraft, values: Values, endpoints: list[_Endpoint], addresses: dict[str, str]
 ) -> dict[str, str]:
     """Add the routes of `endpoints`, and add their domains to `addresses`. Return their URLs by variable."""
-    if endpoints and not values.offer_domain():
+    if endpoints and not values.request_optional_domain():
         layout.warnings.append(f"{endpoints[0].service} has no route: `--domain` gives it one")
         return {}
     urls = {}
@@ -201,19 +203,19 @@ def _add_endpoints(
         is_taken = name in addresses and layout.routes.get((addresses[name], "")) != port
         key = f"{name}_{port}" if is_taken else name
         if key not in addresses:
-            addresses[key] = _name_host(values, key, not addresses)
+            addresses[key] = _choose_hostname(values, key, not addresses)
             layout.add_route(service, addresses[key], port, "")
         urls[variable] = f"https://{addresses[key]}"
     return urls
 
 
-def _take_declarations(layout: Layout) -> Iterator[tuple[str, re.Match[str], str]]:
+def _extract_domain_variables(layout: ProjectDraft) -> Iterator[tuple[str, re.Match[str], str]]:
     """Yield (service, variable match, path) for each domain variable that a service declares.
 
     The service's environment is also changed, so that the variable is later set to the domain's address.
     """
     for name, service in layout.services.items():
-        pairs = dict(list_pairs(service.get("environment"), f"services.{name}.environment"))
+        pairs = dict(list_environment_pairs(service.get("environment"), f"services.{name}.environment"))
         for key, value in list(pairs.items()):
             if domain := _DOMAIN.fullmatch(key):
                 yield name, domain, value if value and value.startswith("/") else ""
@@ -224,15 +226,15 @@ def _take_declarations(layout: Layout) -> Iterator[tuple[str, re.Match[str], str
             service["environment"] = pairs
 
 
-def _name_domain(domain: re.Match[str]) -> str:
+def _get_domain_key(domain: re.Match[str]) -> str:
     return domain["name"].upper().replace("-", "_")
 
 
-def _name_host(values: Values, name: str, is_main: bool) -> str:
-    return values.name_host(f"SERVICE_FQDN_{name}", "" if is_main else name)
+def _choose_hostname(values: Values, name: str, is_main: bool) -> str:
+    return values.choose_hostname(f"SERVICE_FQDN_{name}", "" if is_main else name)
 
 
-def _find_uses(layout: Layout) -> tuple[dict[str, str | None], set[str]]:
+def _find_variable_defaults(layout: ProjectDraft) -> tuple[dict[str, str | None], set[str]]:
     """Return each variable's default, which applies wherever it is used, and the set of required variables.
 
     A default is None if compose interpolation has to determine it.
@@ -253,15 +255,15 @@ def _find_uses(layout: Layout) -> tuple[dict[str, str | None], set[str]]:
                 defaults[name] = word.removesuffix("}") or defaults.get(name, "")
         return text
 
-    map_texts(layout.document, scan)
+    map_strings(layout.document, scan)
     for name, service in layout.services.items():
-        for key, value in list_pairs(service.get("environment"), f"services.{name}.environment"):
+        for key, value in list_environment_pairs(service.get("environment"), f"services.{name}.environment"):
             if value is None and re.fullmatch(r"\w+", key, re.ASCII):
                 defaults.setdefault(key, None)
     return defaults, required
 
 
-def _generate(variable: str, layout: Layout, values: Values) -> str | None:
+def _generate_magic_variable(variable: str, layout: ProjectDraft, values: Values) -> str | None:
     """Generate the value of a magic variable such as ``SERVICE_PASSWORD_DB``; None for other variables."""
     if not variable.startswith("SERVICE_"):
         return None
@@ -270,9 +272,12 @@ def _generate(variable: str, layout: Layout, values: Values) -> str | None:
     if word == "NAME":
         return next((each for each in layout.services if re.sub(r"\W", "_", each).upper() == name), None)
     if word in ("USER", "LOWERCASEUSER"):
-        return values.generate(variable, partial(make_user, 16), is_secret=False)
+        return values.generate(variable, partial(make_random_username, 16), is_secret=False)
     if word in _ROLES:
-        key, now_s = values.reveal(_generate("SERVICE_PASSWORD_JWT", layout, values) or ""), int(values.now_s)
+        key, now_s = (
+            values.reveal(_generate_magic_variable("SERVICE_PASSWORD_JWT", layout, values) or ""),
+            int(values.now_s),
+        )
         claims = {"iss": "supabase", "iat": now_s, "exp": now_s + CENTURY_S, "role": _ROLES[word]}
         return values.generate(variable, partial(sign_token, claims, key))
     make = next((make for kind, make in _SECRETS.items() if f"{rest}_".startswith(f"{kind}_")), None)

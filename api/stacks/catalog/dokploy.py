@@ -21,19 +21,25 @@ from msgspec import Struct
 from api.formats import bounded_toml
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
-from api.formats.compose.stored.stored_variables import write_variables
+from api.formats.compose.stored.stored_variables import format_env_file
 from api.repeatable import RANDOM
-from api.stacks.catalog.addresses import move_hosts, require_https
+from api.stacks.catalog.addresses import move_hosts, rewrite_urls_to_https
 from api.stacks.catalog.folders import COMPOSE, INSTRUCTIONS, META, SETTINGS
-from api.stacks.catalog.layout import BrokenTemplate, Layout, TemplateMetadata, expect, map_texts
+from api.stacks.catalog.layout import (
+    BrokenTemplate,
+    ProjectDraft,
+    TemplateMetadata,
+    convert_template_value,
+    map_strings,
+)
 from api.stacks.catalog.values import (
     CENTURY_S,
     LOWERCASE,
     Values,
     make_base64,
     make_hex,
-    make_text,
-    make_user,
+    make_random_string,
+    make_random_username,
     sign_token,
 )
 from consensus.model.expansion import (
@@ -43,7 +49,7 @@ from consensus.model.expansion import (
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
 _SIZED_HELPERS: Mapping[str, tuple[Callable[[int], str], int]] = {
-    "password": (partial(make_text, alphabet=LOWERCASE), 16),
+    "password": (partial(make_random_string, alphabet=LOWERCASE), 16),
     "base64": (make_base64, 32),
     "hash": (make_hex, 8),
 }
@@ -79,12 +85,12 @@ class _Config(Struct, frozen=True):
     mounts: list[_Mount] | dict[str, Any] = []
 
 
-class _Settings(Struct, frozen=True):
+class _TemplateToml(Struct, frozen=True):
     variables: dict[str, Any] = {}
     config: _Config = msgspec.field(default_factory=_Config)
 
 
-def describe(files: Mapping[str, str]) -> TemplateMetadata:
+def read_metadata(files: Mapping[str, str]) -> TemplateMetadata:
     """Return a template's metadata from its `files`. Raises BrokenTemplate."""
     try:
         meta = msgspec.json.decode(files.get(META, "{}"), type=_Meta)
@@ -100,11 +106,11 @@ def describe(files: Mapping[str, str]) -> TemplateMetadata:
     )
 
 
-def build_layout(files: Mapping[str, str], values: Values) -> Layout:
+def build_layout(files: Mapping[str, str], values: Values) -> ProjectDraft:
     """Convert a template's `files` into a compose project. Raises BrokenTemplate or TooLarge."""
     if COMPOSE not in files:
         raise BrokenTemplate(f"expected {COMPOSE} beside {SETTINGS}")
-    settings, layout = _read_settings(files[SETTINGS]), Layout(COMPOSE, files[COMPOSE])
+    settings, layout = _parse_template_toml(files[SETTINGS]), ProjectDraft(COMPOSE, files[COMPOSE])
     config, filler = settings.config, _Substitutor(settings.variables, values)
     # Process the main domain first, because the first generated domain becomes the app's own.
     for domain in sorted(config.domains, key=lambda each: each.host != "${main_domain}"):
@@ -113,25 +119,27 @@ def build_layout(files: Mapping[str, str], values: Values) -> Layout:
             host, port, path = (filler.fill(str(each), name) for each in (domain.host, domain.port, domain.path))
             layout.add_route(domain.service_name, host, port, path, strips=domain.strip_path)
     for name, text in _list_variables(config.env):
-        layout.variables[name] = _fill_variable(name, text, filler, layout, values)
+        layout.variables[name] = _resolve_env_variable(name, text, filler, layout, values)
     for mount in config.mounts if isinstance(config.mounts, list) else ():
         if mount.file_path:
             path = filler.fill(mount.file_path, "file")
             layout.add_file(f"files/{path}", filler.fill(mount.content, path))
-    _offer_compose_variables(layout, values)
-    layout.document.update(map_texts({key: layout.document.get(key) for key in ("configs", "secrets")}, _move_path))
-    layout.change_texts(_move_path)
+    _expose_compose_variables(layout, values)
+    layout.document.update(
+        map_strings({key: layout.document.get(key) for key in ("configs", "secrets")}, _rewrite_files_path)
+    )
+    layout.transform_strings(_rewrite_files_path)
     move_hosts(layout, values)
-    require_https(layout, values)
+    rewrite_urls_to_https(layout, values)
     return layout
 
 
-def _read_settings(text: str) -> _Settings:
+def _parse_template_toml(text: str) -> _TemplateToml:
     # Dokploy's parser is more lenient: it accepts unknown escapes, and `mounts` both as an empty list and as tables.
     lenient = re.sub(r"\\\\|\\(?=[${])", r"\\\\", text).replace("\nmounts = []\n", "\n\n")
     for each in (text, lenient):
         try:
-            return expect(bounded_toml.load(each), _Settings, SETTINGS)
+            return convert_template_value(bounded_toml.load(each), _TemplateToml, SETTINGS)
         except (ValueError, RecursionError) as error:
             problem = str(error)
     raise BrokenTemplate(f"{SETTINGS}: {problem}")
@@ -151,25 +159,25 @@ def _list_variables(env: dict[str, Any] | list[Any]) -> Iterator[tuple[str, str]
                 yield found[1], found[2].rstrip()
 
 
-def _fill_variable(name: str, text: str, filler: _Substitutor, layout: Layout, values: Values) -> str:
+def _resolve_env_variable(name: str, text: str, filler: _Substitutor, layout: ProjectDraft, values: Values) -> str:
     """Return a variable's value for ``.env``. Any comment is stripped first, so a user's value may contain ``#``."""
 
     def fill(part: str) -> str:
         value = filler.fill(part, name) if _USE.search(part) else values.choose(name, part)
-        return _read_value(value, layout.variables)
+        return _parse_env_value(value, layout.variables)
 
     if "\n" in text or (commented := _COMMENTED.fullmatch(text)) is None:
         return fill(text.strip())
     value = fill(commented[1].strip())
     # Version 0.5 kept comments, and a database may have stored such a value as its user or password.
     whole = fill(text.strip()) if values.installed.variables else value
-    if whole != value and write_variables({name: whole}).strip() in values.installed.variables:
+    if whole != value and format_env_file({name: whole}).strip() in values.installed.variables:
         layout.warnings.append(f"variable {name}: its installed value includes a comment; edit .env to remove it")
         return whole
     return value
 
 
-def _read_value(text: str, earlier: Mapping[str, str]) -> str:
+def _parse_env_value(text: str, earlier: Mapping[str, str]) -> str:
     """Parse a value as docker compose would read it from the ``.env`` file that Dokploy writes."""
     if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
         text = text[1:-1]
@@ -179,7 +187,7 @@ def _read_value(text: str, earlier: Mapping[str, str]) -> str:
         return text
 
 
-def _offer_compose_variables(layout: Layout, values: Values) -> None:
+def _expose_compose_variables(layout: ProjectDraft, values: Values) -> None:
     """Make the variables that appear only in the compose file configurable by the user."""
 
     def scan(text: str) -> str:
@@ -195,10 +203,10 @@ def _offer_compose_variables(layout: Layout, values: Values) -> None:
         return text
 
     layout.variables.setdefault("APP_NAME", values.stack)
-    map_texts(layout.document, scan)
+    map_strings(layout.document, scan)
 
 
-def _move_path(text: str) -> str:
+def _rewrite_files_path(text: str) -> str:
     """Rewrite ``../files`` to ``./files``.
 
     Dokploy keeps files outside the project directory, but an exported stack must contain all of its files.
@@ -231,12 +239,16 @@ class _Substitutor:
             # Dokploy prefers its generator helper to a declared variable of the same name. But a template that declares
             # `password` intends the same value everywhere.
             is_variable = found[1] in self._declared and not (depth and found[1] == owner)
-            value = self._resolve(found[1], depth) if is_variable else self._generate(found[1], name, depth)
+            value = (
+                self._resolve_variable(found[1], depth)
+                if is_variable
+                else self._run_generator_helper(found[1], name, depth)
+            )
             return self._allowance.spend_text(found[0] if value is None else value)
 
         return _USE.sub(replace, text)
 
-    def _resolve(self, name: str, depth: int) -> str:
+    def _resolve_variable(self, name: str, depth: int) -> str:
         if name not in self._known:
             text = self._declared[name]
             # A variable in a reference cycle is left unexpanded.
@@ -244,21 +256,21 @@ class _Substitutor:
             self._known[name] = self.fill(text, name, depth + 1) if "${" in text else self._values.choose(name, text)
         return self._known[name]
 
-    def _generate(self, helper: str, name: Callable[[], str], depth: int) -> str | None:
+    def _run_generator_helper(self, helper: str, name: Callable[[], str], depth: int) -> str | None:
         kind, _, argument = helper.partition(":")
         values, is_size = self._values, re.fullmatch("[0-9]{1,9}", argument) is not None
         if helper == "domain":
             variable = name()
             self._main = self._main or variable
             label = re.sub(r"(?i)_?(domain|host|url)_?", "", variable) or "app"
-            return values.name_host(variable, "" if variable == self._main else label)
+            return values.choose_hostname(variable, "" if variable == self._main else label)
         if is_size and kind in (*_SIZED_HELPERS, "jwt") and int(argument) > _MAX_GENERATED_SIZE:
             raise BrokenTemplate(f"{SETTINGS}: ${{{helper}}}: expected a size of at most {_MAX_GENERATED_SIZE}")
         if kind in _SIZED_HELPERS:
             make, usual = _SIZED_HELPERS[kind]
             return values.generate(name(), partial(make, (is_size and int(argument)) or usual))
         if kind == "jwt":
-            make_token = partial(make_hex, 2 * int(argument)) if is_size else self._prepare_token(argument, depth)
+            make_token = partial(make_hex, 2 * int(argument)) if is_size else self._make_jwt_generator(argument, depth)
             return values.generate(name(), make_token)
         if helper == "uuid":
             return values.generate(name(), lambda: str(uuid.UUID(bytes=RANDOM.randbytes(16), version=4)))
@@ -268,19 +280,19 @@ class _Substitutor:
             "timestamps": lambda: str(int(values.now_s)),
             **dict.fromkeys(("timestamp", "timestampms"), lambda: str(int(values.now_s * 1000))),
             "randomPort": lambda: str(RANDOM.randrange(20000, 30000)),
-            "username": partial(make_user, 12),
+            "username": partial(make_random_username, 12),
             # Dokploy invents an address at a real provider, where someone else could receive the password reset mail.
             "email": lambda: f"admin@{values.domain or 'example.com'}",
         }
         return values.generate(name(), plain[helper], is_secret=False) if helper in plain else None
 
-    def _prepare_token(self, argument: str, depth: int) -> Callable[[], str]:
+    def _make_jwt_generator(self, argument: str, depth: int) -> Callable[[], str]:
         """Return a function that signs a JWT for the `jwt` helper.
 
         `argument` is empty, or gives the key and then the claims, each as a variable name or a literal.
         """
         names = (*argument.split(":"), "")[:2]
-        key, text = (self._values.reveal(self._resolve(n, depth)) if n in self._declared else n for n in names)
+        key, text = (self._values.reveal(self._resolve_variable(n, depth)) if n in self._declared else n for n in names)
         try:
             claims = msgspec.json.decode(text, type=dict[str, Any])
         except (msgspec.DecodeError, RecursionError):

@@ -8,7 +8,7 @@ from api.deploy_engine.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.specs import image_pins
 from api.specs.parallel_image_lookup import run_for_each
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import pinned
 from consensus.model.namespace import short
@@ -19,7 +19,7 @@ Facts = Mapping[str, ImageFacts]
 """Image metadata, by image name. The entry is empty for an image that could not be read."""
 
 
-class Images:
+class ImageMetadataCache:
     """Looks up and caches image metadata for one install request.
 
     Attributes:
@@ -30,7 +30,7 @@ class Images:
     def __init__(self, call: Call, stack: str) -> None:
         self._call, self._stack, state = call, stack, call.state
         self.running: dict[str, AppSpec] = {
-            short(key): as_written(state, state.apps[key].spec) for key in list_keys(state, "apps", stack)
+            short(key): to_user_facing_spec(state, state.apps[key].spec) for key in list_keys(state, "apps", stack)
         }
         self.facts: dict[str, ImageFacts] = {}
 

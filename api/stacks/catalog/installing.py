@@ -20,18 +20,18 @@ from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.stored.stored_files import load_files
-from api.formats.compose.stored.stored_variables import load_variables, plan_variables
+from api.formats.compose.stored.stored_variables import load_variables, plan_variables_write
 from api.formats.compose.translation import list_existing_objects, translate_stack
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION
 from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
 from api.specs.parallel_image_lookup import run_for_each
 from api.specs.stored_inputs import limit_to_author_permissions
-from api.stacks.catalog.adaptation import adapt
+from api.stacks.catalog.adaptation import adapt_template_project
 from api.stacks.catalog.backups import plan_backups
-from api.stacks.catalog.checks import list_problems
-from api.stacks.catalog.images import Images
-from api.stacks.catalog.layout import BrokenTemplate, Layout
-from api.stacks.catalog.merging import describe_changes, merge_files
+from api.stacks.catalog.checks import list_template_problems
+from api.stacks.catalog.images import ImageMetadataCache
+from api.stacks.catalog.layout import BrokenTemplate, ProjectDraft
+from api.stacks.catalog.merging import make_unified_diff, merge_files
 from api.stacks.catalog.model import (
     InstallationAnswer,
     TemplateDetail,
@@ -40,30 +40,30 @@ from api.stacks.catalog.model import (
     TemplateStack,
     TemplateStacksAnswer,
 )
-from api.stacks.catalog.mounts import map_storage, warn_of_moved_data, warn_of_storage
-from api.stacks.catalog.ports import has_taken_port, list_published, warn_of_old_ports
+from api.stacks.catalog.mounts import map_service_storage, warn_of_data_outside_volumes, warn_of_moved_data
+from api.stacks.catalog.ports import has_port_conflict, list_published_ports, warn_of_old_ports
 from api.stacks.catalog.protection import (
-    describe_copies,
-    describe_losses,
+    describe_failover_data_loss,
     describe_pool,
-    describe_unprotected,
+    describe_unprotected_paths,
+    describe_volume_replicas,
     plan_volumes,
 )
-from api.stacks.catalog.records import Record, load_record, mark_files, plan_record
-from api.stacks.catalog.requirements import list_logins, list_requirements
+from api.stacks.catalog.records import Record, add_version_marker, load_record, plan_record_write
+from api.stacks.catalog.requirements import list_initial_logins, list_requirements
 from api.stacks.catalog.sources import Catalog, list_sources
 from api.stacks.catalog.templates import Template, list_templates
 from api.stacks.catalog.upgrading import find_newer_images
-from api.stacks.catalog.values import Values, is_within
+from api.stacks.catalog.values import Values, is_within_domain
 from api.stacks.deploying import StackBody, deploy_project
-from api.views.stack import has_members, list_stack_names
+from api.views.stack import list_stack_names, stack_has_members
 from consensus.authorization.access import VIEW_ENV
 from consensus.log.features import CATALOG
 from consensus.model.expansion import TooLarge
-from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
-from consensus.model.namespace import name_from
+from consensus.model.http_route import WILDCARD, ascii_domain, validate_domain
+from consensus.model.namespace import make_valid_name
 from consensus.model.secret_references import REFERENCE
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -72,7 +72,7 @@ _INLINE_SOURCE = "folder"
 """The source name of a template that was sent with the request."""
 
 
-class _Project(Struct, frozen=True):
+class _ParsedProject(Struct, frozen=True):
     """A parsed compose project, with the objects that it describes."""
 
     read: ComposeAnswer
@@ -83,10 +83,10 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
     source = next((each for each in list_sources(call) if each.name == template.item.source), None)
     url, commit = ("", "") if source is None else (source.url, source.commit)
     detail = TemplateDetail(**asdict(template.item), source_url=url, commit=commit, instructions=template.instructions)
-    stack = _name_stack(template)
+    stack = _make_default_stack_name(template)
     values = Values(stack, "", call.now_s)
     try:
-        layout, wanted = await trio.to_thread.run_sync(_render, call.state, template, values)
+        layout, wanted = await trio.to_thread.run_sync(_render_template, call.state, template, values)
     except InvalidRequest as error:
         return replace(detail, problem=error.message.removeprefix(f"template {template.item.id}: "))
     return replace(
@@ -95,7 +95,7 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
         needs_domain=bool(values.hosts) or values.can_use_domain,
         variables=list(values.variables.values()),
         images={name: app.image for name, app in wanted.apps.items()},
-        ports=list_published(layout),
+        ports=list_published_ports(layout),
         wants=list_requirements(call.state, stack, wanted),
     )
 
@@ -105,13 +105,13 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     if body.name is not None:
         call.identity.authorise_in(VIEW_ENV, body.name)
     if call.state.feature_level < CATALOG:
-        raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, CATALOG))
     template, stack, record = await _resolve_template(call, body)
     # Check again after each await, because another user may write between two reads.
-    _rely_on_records(call, stack)
-    own = await _load_own_files(call, stack, record)
-    _rely_on_records(call, stack)
-    record = Record(template=template.item.id) if record is None else record.follow_rollback(own)
+    _limit_to_record_authors(call, stack)
+    own = await _load_current_stack_files(call, stack, record)
+    _limit_to_record_authors(call, stack)
+    record = Record(template=template.item.id) if record is None else record.sync_with_files(own)
     domain = record.domain if body.domain is None else _check_domain(body.domain)
     stored, state = load_variables(call, stack), call.state
     installed = record.describe_installed(own)
@@ -119,7 +119,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored, installed=installed
     )
     try:
-        layout, upstream = await trio.to_thread.run_sync(_render, state, template, values)
+        layout, upstream = await trio.to_thread.run_sync(_render_template, state, template, values)
     except InvalidRequest as error:
         raise InvalidRequest(error.message + await _suggest_other_sources(call, template)) from None
     _check_values(body.values, values)
@@ -132,14 +132,24 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         fields = (each.name if each.name == "domain" else f"values.{each.name}" for each in missing)
         raise InvalidRequest(f"{', '.join(fields)}: required by template {template.item.id}")
 
-    images, is_new = Images(call, stack), not _has_content(state, stack)
+    images, is_new = ImageMetadataCache(call, stack), not _has_apps_or_volumes(state, stack)
     await images.read(upstream)
-    with _template_errors(template, BrokenTemplate):
+    with _translate_template_errors(template, BrokenTemplate):
         record = await trio.to_thread.run_sync(
-            partial(adapt, state, stack, layout, upstream, images=images, body=body, record=record, is_new=is_new)
+            partial(
+                adapt_template_project,
+                state,
+                stack,
+                layout,
+                upstream,
+                images=images,
+                body=body,
+                record=record,
+                is_new=is_new,
+            )
         )
-    new = mark_files(await trio.to_thread.run_sync(layout.write), template.item.id)
-    files, notes, base = new, list(_warn_of_new_values(values, record, stored)), record.find_version(own)
+    new = add_version_marker(await trio.to_thread.run_sync(layout.write), template.item.id)
+    files, notes, base = new, list(_warn_of_changed_values(values, record, stored)), record.find_version(own)
     if own is not None and base is not None:
         files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
         notes += conflicts
@@ -154,23 +164,23 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     )
     # Report only problems that are in both the template and the merged project, not problems that the user has fixed or
     # introduced.
-    problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
-    left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, layout.hints))
+    problems = await trio.to_thread.run_sync(list_template_problems, upstream, values, layout.hints)
+    left = set(await trio.to_thread.run_sync(list_template_problems, project.wanted, values, layout.hints))
     notes += [*layout.warnings, *(each for each in problems if each in left)]
     await images.read(project.wanted)
-    storage = await trio.to_thread.run_sync(map_storage, project.wanted, images.facts)
+    storage = await trio.to_thread.run_sync(map_service_storage, project.wanted, images.facts)
     volumes = await trio.to_thread.run_sync(plan_volumes, state, stack, project.wanted, storage)
     backups = plan_backups(state, stack, volumes, storage, body.backups)
     notes += await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, project.wanted, images.facts))
     notes += [
-        *warn_of_storage(project.wanted, storage),
+        *warn_of_data_outside_volumes(project.wanted, storage),
         *warn_of_old_ports(project.wanted, body.ports),
         *backups.warnings,
     ]
     changed = replace(record, template=template.item.id, domain=domain, values=values.plain)
     more = {
-        **plan_variables(call, stack, values.secret),
-        **plan_record(call, stack, changed.add_version(template.revision, new)),
+        **plan_variables_write(call, stack, values.secret),
+        **plan_record_write(call, stack, changed.add_version(template.revision, new)),
         **backups.operations,
     }
     order = StackBody(
@@ -182,7 +192,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         atomic=body.atomic,
         timeout=body.timeout,
     )
-    with _suggesting_ports(state, stack, project.wanted):
+    with _add_port_hint_to_conflicts(state, stack, project.wanted):
         done = await deploy_project(
             call,
             stack,
@@ -203,13 +213,13 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         instructions=template.instructions,
         wants=list_requirements(state, stack, project.wanted),
         protection=[
-            *describe_copies(volumes, may_get_copies=record.protect is None),
-            *describe_losses(project.wanted, volumes),
+            *describe_volume_replicas(volumes, may_get_copies=record.protect is None),
+            *describe_failover_data_loss(project.wanted, volumes),
             *describe_pool(state, volumes),
             *backups.sentences,
-            *describe_unprotected(project.wanted, storage),
+            *describe_unprotected_paths(project.wanted, storage),
         ],
-        diff="" if own is None else await trio.to_thread.run_sync(describe_changes, own, files),
+        diff="" if own is None else await trio.to_thread.run_sync(make_unified_diff, own, files),
         objects=done.objects,
         warnings=[*notes, *project.read.warnings, *done.warnings],
         deferred=done.deferred,
@@ -218,7 +228,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     )
 
 
-async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
+async def list_template_stacks(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
     """List the stacks installed from templates that the user may deploy. `refresh` bypasses cached lookups."""
     templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
     offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
@@ -258,7 +268,7 @@ async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Temp
                 f"template_files: expected one template, NAME.yaml or NAME/template.toml, got {len(sent)}"
             )
         template = sent[0]
-    stack = body.name or _name_stack(template)
+    stack = body.name or _make_default_stack_name(template)
     call.identity.authorise_in(VIEW_ENV, stack)
     record = load_record(call, stack)
     if record is not None and record.template != template.item.id:
@@ -267,7 +277,7 @@ async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Temp
             # Use the recorded source, since another source may have added a template with that name since.
             template = await catalog.find_template(call, record.template)
         elif name != template.item.name or _INLINE_SOURCE not in (source, template.item.source):
-            if _has_content(call.state, stack):
+            if _has_apps_or_volumes(call.state, stack):
                 raise Conflict(f"name: stack {stack!r} or its data is from template {record.template}: choose another")
             record = None
     if body.revision not in (None, template.revision):
@@ -282,43 +292,47 @@ async def _suggest_other_sources(call: Call, template: Template) -> str:
     return f"; try {' or '.join(others)}" if others else ""
 
 
-async def _load_own_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
+async def _load_current_stack_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
     """Return the stack's current files, or None if it does not exist.
 
     Raises Conflict if an install must not change the stack.
     """
-    if record is None and _has_content(call.state, stack):
+    if record is None and _has_apps_or_volumes(call.state, stack):
         raise Conflict(f"name: namespace {stack!r} has apps or volumes that are not from a template: choose another")
     if find_stack_pipeline(call.state, stack) is not None:
         raise Conflict(f"name: stack {stack!r} follows a repository, so change it there, or detach it first")
     own = await load_files(call, stack)
-    if own is None and has_members(call.state, stack):
+    if own is None and stack_has_members(call.state, stack):
         raise Conflict(f"name: the last deploy of stack {stack!r} came without its files, so its changes would be lost")
     return own
 
 
-def _rely_on_records(call: Call, stack: str) -> None:
+def _limit_to_record_authors(call: Call, stack: str) -> None:
     for name in STACK_RECORDS:
         limit_to_author_permissions(call, find_secret(call.state, stack, name), stack)
 
 
-def _has_content(state: State, stack: str) -> bool:
+def _has_apps_or_volumes(state: State, stack: str) -> bool:
     return any(list_keys(state, table, stack) for table in ("apps", "volumes"))
 
 
-def _name_stack(template: Template) -> str:
-    return name_from(re.sub(r"[^a-z0-9_]+", "-", template.item.name.lower()))
+def _make_default_stack_name(template: Template) -> str:
+    return make_valid_name(re.sub(r"[^a-z0-9_]+", "-", template.item.name.lower()))
 
 
 def _find_domain(state: State, stack: str, record: Record) -> str:
     """Return the stack's domain, or "" for a cloned stack that does not serve the domain in its copied record."""
     served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
-    return record.domain if stack not in state.clones or any(is_within(each, record.domain) for each in served) else ""
+    return (
+        record.domain
+        if stack not in state.clones or any(is_within_domain(each, record.domain) for each in served)
+        else ""
+    )
 
 
 def _check_domain(text: str) -> str:
     try:
-        domain = valid_domain(ascii_domain(text))
+        domain = validate_domain(ascii_domain(text))
     except ValueError:
         domain = WILDCARD
     if domain.startswith(WILDCARD):
@@ -336,7 +350,7 @@ def _check_values(given: Mapping[str, str], values: Values) -> None:
             raise InvalidRequest(f"values.{name}: expected text without NUL")
 
 
-def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str]) -> Iterator[str]:
+def _warn_of_changed_values(values: Values, record: Record, stored: Mapping[str, str]) -> Iterator[str]:
     before, after = {**record.values, **stored}, {**values.plain, **values.secret}
     for name, variable in values.variables.items():
         if variable.is_generated and name in before and before[name] != after[name]:
@@ -344,7 +358,7 @@ def _warn_of_new_values(values: Values, record: Record, stored: Mapping[str, str
 
 
 @contextmanager
-def _template_errors(template: Template, *kinds: type[Exception]) -> Iterator[None]:
+def _translate_template_errors(template: Template, *kinds: type[Exception]) -> Iterator[None]:
     """Re-raise errors of the given `kinds` as an InvalidRequest that names the template."""
     try:
         yield
@@ -353,19 +367,19 @@ def _template_errors(template: Template, *kinds: type[Exception]) -> Iterator[No
 
 
 @contextmanager
-def _suggesting_ports(state: State, stack: str, wanted: DesiredObjects) -> Iterator[None]:
+def _add_port_hint_to_conflicts(state: State, stack: str, wanted: DesiredObjects) -> Iterator[None]:
     try:
         yield
     except* Conflict as errors:
-        if not has_taken_port(state, stack, wanted):
+        if not has_port_conflict(state, stack, wanted):
             raise
         advice = "remap the ports that are taken with `ports`, as in `--port OLD=NEW`"
         raise Conflict(f"{translate(errors).message}; {advice}") from None
 
 
-def _render(state: State, template: Template, values: Values) -> tuple[Layout, DesiredObjects]:
+def _render_template(state: State, template: Template, values: Values) -> tuple[ProjectDraft, DesiredObjects]:
     """Render the template's unmodified project. This blocks. Raises InvalidRequest."""
-    with _template_errors(template, BrokenTemplate, InvalidRequest, TooLarge):
+    with _translate_template_errors(template, BrokenTemplate, InvalidRequest, TooLarge):
         layout = template.lay_out(values)
         return layout, _read(state, values.stack, layout.write(), {}).wanted
 
@@ -377,15 +391,15 @@ def _read(
     present: Mapping[str, set[str]],
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
-) -> _Project:
+) -> _ParsedProject:
     from api.formats.compose.reading import read_project
 
     read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
-    return _Project(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
+    return _ParsedProject(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
 
 
 def _describe_logins(call: Call, wanted: DesiredObjects, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:
     may_read = call.identity.reach(VIEW_VALUES_PERMISSION).holds(known.stack)
-    for service, name, text in list_logins(wanted):
+    for service, name, text in list_initial_logins(wanted):
         value = known.reveal(text) if may_read else text
         yield TemplateLogin(service, name, value if is_made and not REFERENCE.search(value) else None)

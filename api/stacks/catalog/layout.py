@@ -17,9 +17,9 @@ from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
-from api.formats.compose.stored.stored_variables import write_variables
+from api.formats.compose.stored.stored_variables import format_env_file
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
-from consensus.model.expansion import Allowance, TooLarge, get_allowance, limit_document, spend
+from consensus.model.expansion import Allowance, TooLarge, get_allowance, limit_document_expansion, spend
 
 T = TypeVar("T")
 Service = dict[str, Any]
@@ -56,7 +56,7 @@ class GuessedPort(Struct, frozen=True):
     has_evidence: bool
 
 
-class Layout:
+class ProjectDraft:
     """A compose project under construction. Methods raise BrokenTemplate.
 
     Attributes:
@@ -73,13 +73,15 @@ class Layout:
             documents = parse_documents(text.encode(), merges_lists=merges_lists)
         except ComposeError as error:
             raise BrokenTemplate(f"{name}: {error}") from None
-        self.document: dict[str, Any] = map_texts(documents[0] if documents else {}, str)
+        self.document: dict[str, Any] = map_strings(documents[0] if documents else {}, str)
         for obsolete in ("version", "name"):
             self.document.pop(obsolete, None)
-        self.services = self.document["services"] = expect(
+        self.services = self.document["services"] = convert_template_value(
             self.document.get("services"), dict[str, Service], "services"
         )
-        self.volumes = self.document["volumes"] = expect(self.document.get("volumes") or {}, dict[str, Any], "volumes")
+        self.volumes = self.document["volumes"] = convert_template_value(
+            self.document.get("volumes") or {}, dict[str, Any], "volumes"
+        )
         self.variables: dict[str, str] = {}
         self._files: dict[str, LocalFile] = {}
         self.routes: dict[tuple[str, str], str] = {}
@@ -95,19 +97,19 @@ class Layout:
         except (ComposeError, TooLarge):
             return text  # The loader reports the error later, with its location.
 
-    def list_items(self, service: str, key: str) -> list[Any]:
+    def get_service_list(self, service: str, key: str) -> list[Any]:
         """Return the list under `key` in a service's definition."""
-        return expect(self.services[service].get(key) or [], list[Any], f"services.{service}.{key}")
+        return convert_template_value(self.services[service].get(key) or [], list[Any], f"services.{service}.{key}")
 
     def get_extension(self, service: str = "") -> dict[str, Any]:
         """Return the mutable `x-hivemind` mapping of a service or of the project, creating it if needed."""
         owner = self.services[service] if service else self.document
-        owner[EXTENSION] = extension = expect(owner.get(EXTENSION) or {}, dict[str, Any], EXTENSION)
+        owner[EXTENSION] = extension = convert_template_value(owner.get(EXTENSION) or {}, dict[str, Any], EXTENSION)
         return extension
 
     def add_file(self, path: str, content: str, *, is_executable: bool = False) -> str:
         """Add a file to the project, and return its path. A `path` that escapes the project is confined to it."""
-        name = _confine(path)
+        name = _confine_to_project(path)
         if name in ("", ".env", "compose.yaml") or "\0" in name:
             raise BrokenTemplate(f"expected the path of a file besides the project's own, got {path!r}")
         self._files[name] = LocalFile(content=content, executable=is_executable)
@@ -131,7 +133,9 @@ class Layout:
         path = path.rstrip("/")
         if (host, path) not in self.routes:
             extension = self.get_extension(service)
-            routes = expect(extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes")
+            routes = convert_template_value(
+                extension.get("routes") or [], list[Any], f"services.{service}.{EXTENSION}.routes"
+            )
             if not port:
                 self.guesses.append(GuessedPort(service, len(routes), has_evidence))
             self.routes[host, path] = port = port or likely_port or str(ASSUMED_PORT)
@@ -140,10 +144,10 @@ class Layout:
             route = {"domain": host, **TRAEFIK_DEFAULTS, **({"path": path} if path else {}), "port": port}
             extension["routes"] = [*routes, route | ({"strip_path": "true"} if strips and path else {})]
 
-    def change_texts(self, change: Callable[[str], str]) -> None:
+    def transform_strings(self, change: Callable[[str], str]) -> None:
         """Apply `change` to all strings in the services, the variables and the files."""
-        self.services.update(map_texts(self.services, change))
-        self.variables = map_texts(self.variables, change)
+        self.services.update(map_strings(self.services, change))
+        self.variables = map_strings(self.variables, change)
         self._files = {
             name: msgspec.structs.replace(file, content=change(file.content)) for name, file in self._files.items()
         }
@@ -154,11 +158,13 @@ class Layout:
             if service.pop("build", None) and not service.get("image"):
                 raise BrokenTemplate(f"services.{name}.build: the catalogue builds no images, so expected `image`")
             # Docker would publish these on random ports that nobody knows about. Their authors mean `expose`.
-            ports = self.list_items(name, "ports")
+            ports = self.get_service_list(name, "ports")
             if inner := [port for port in ports if isinstance(port, str) and re.fullmatch(r"[0-9]+(/tcp|/udp)?", port)]:
-                service["expose"] = [*self.list_items(name, "expose"), *inner]
+                service["expose"] = [*self.get_service_list(name, "expose"), *inner]
                 service["ports"] = [port for port in ports if port not in inner]
-            service["volumes"] = [each for mount in self.list_items(name, "volumes") for each in self._mount(mount)]
+            service["volumes"] = [
+                each for mount in self.get_service_list(name, "volumes") for each in self._mount(mount)
+            ]
             for key in ("ports", "volumes"):
                 if not service.get(key):
                     service.pop(key, None)
@@ -169,7 +175,7 @@ class Layout:
         if not source.startswith("."):
             yield mount
             return
-        name = _confine(source)
+        name = _confine_to_project(source)
         yield f"./{name}:{target}{f':{mode}' if mode else ''}"
         inside = [path for path in self._files if path.startswith(f"{name}/") and not path.endswith("/")]
         if name not in ("", ".env", *self._files) and not inside:
@@ -180,19 +186,19 @@ class Layout:
                 spend(size=2 * len(path) + len(target), values=_VALUES_PER_MOUNT)
                 yield f"./{path}:{target.rstrip('/')}{path.removeprefix(name)}"
 
-    @limit_document("variables and indentation")
+    @limit_document_expansion("variables and indentation")
     def write(self) -> ComposeFiles:
         """Return the project's files. Raises TooLarge."""
         get_allowance().spend_tree(self.variables)
         document = {key: value for key, value in self.document.items() if value}
-        text = _CountedText()
+        text = _SizeLimitedBuffer()
         yaml.dump(document, text, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 20)
         # Always create the file, since a service may refer to it.
-        variables = write_variables(self.variables) or "# The template has no variables.\n"
+        variables = format_env_file(self.variables) or "# The template has no variables.\n"
         return ComposeFiles(file=text.getvalue(), variables=variables, files=dict(self._files))
 
 
-def expect(value: Any, kind: type[T], place: str) -> T:
+def convert_template_value(value: Any, kind: type[T], place: str) -> T:
     """Convert `value` to the type `kind`. Raises BrokenTemplate, naming its location `place` in the template."""
     try:
         return msgspec.convert(value, kind, strict=False)
@@ -200,15 +206,15 @@ def expect(value: Any, kind: type[T], place: str) -> T:
         raise BrokenTemplate(f"{place}: {error}") from None
 
 
-def map_texts(value: Any, change: Callable[[str], str]) -> Any:
+def map_strings(value: Any, change: Callable[[str], str]) -> Any:
     """Return a copy of `value` with `change` applied to each string value in it. Raises BrokenTemplate."""
     match value:
         case str():
             return change(value)
         case list():
-            return [map_texts(item, change) for item in value]
+            return [map_strings(item, change) for item in value]
         case dict():
-            return {key: map_texts(item, change) for key, item in value.items()}
+            return {key: map_strings(item, change) for key, item in value.items()}
         case None:
             return None
     raise BrokenTemplate("expected no tag such as !reset or !override, since a template is a single file")
@@ -222,19 +228,19 @@ def split_mount(mount: Any) -> tuple[str, str, str]:
     return ("", "".join(parts), "") if len(parts) < 2 else (parts[0], parts[1], "".join(parts[2:3]))
 
 
-def list_pairs(given: Any, place: str) -> list[tuple[str, str | None]]:
+def list_environment_pairs(given: Any, place: str) -> list[tuple[str, str | None]]:
     """Return the (name, value) pairs of a service's `environment`. Raises BrokenTemplate."""
     if isinstance(given, dict):
-        return list(expect(given, dict[str, str | None], place).items())
-    parts = (item.partition("=") for item in expect(given or [], list[str], place))
+        return list(convert_template_value(given, dict[str, str | None], place).items())
+    parts = (item.partition("=") for item in convert_template_value(given or [], list[str], place))
     return [(name, value if sign else None) for name, sign, value in parts]
 
 
-def _confine(path: str) -> str:
+def _confine_to_project(path: str) -> str:
     return posixpath.normpath(f"/{path.lstrip('/')}").lstrip("/")
 
 
-class _CountedText(io.StringIO):
+class _SizeLimitedBuffer(io.StringIO):
     def write(self, text: str, /) -> int:
         spend(size=len(text), values=0)
         return super().write(text)

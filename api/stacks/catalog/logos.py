@@ -35,7 +35,7 @@ the node.
 _RETRY_S = 300.0
 
 
-class _Archive:
+class _LogoArchive:
     """The logos of one version of a source, stored in an unnamed temporary file that a crash cannot leave behind."""
 
     def __init__(self, source: CatalogSource) -> None:
@@ -55,12 +55,12 @@ class _Archive:
         return os.pread(*self._places[name]) if name in self._places else b""
 
 
-class Logos:
+class LogoCache:
     """The node's logo cache. It loads all logos of a source on the first request for any of them."""
 
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
-        self._archives: dict[str, _Archive] = {}
+        self._archives: dict[str, _LogoArchive] = {}
 
     async def read(self, services: Services, source: CatalogSource, name: str) -> bytes:
         """Return a template's logo, or b"" if there is none or it is not loaded yet. Raises Unavailable."""
@@ -68,7 +68,7 @@ class Logos:
         self._archives = {key: each for key, each in self._archives.items() if sources.get(key) == each.source}
         archive = self._archives.get(source.name)
         if archive is None or archive.retry_at_s <= trio.current_time():
-            archive = _Archive(source)
+            archive = _LogoArchive(source)
             # Load in the background, because browsers cancel requests for images that leave the page.
             services.background.start(f"logos of source {source.name}", partial(self._load, archive))
             self._archives[source.name] = archive
@@ -76,7 +76,7 @@ class Logos:
             await archive.loaded.wait()
         return await trio.to_thread.run_sync(archive.read, name)
 
-    async def _load(self, archive: _Archive) -> None:
+    async def _load(self, archive: _LogoArchive) -> None:
         source = archive.source
         try:
             files = await trio.to_thread.run_sync(unpack_files, source)
@@ -85,9 +85,9 @@ class Logos:
                     await Repository(source.url, "", self._deps.urls).check_out_sparse(
                         source.commit, Path(name), PATTERNS
                     )
-                    await trio.to_thread.run_sync(archive.write, _read_checkout(Path(name), files))
+                    await trio.to_thread.run_sync(archive.write, _read_logos_from_checkout(Path(name), files))
             else:
-                await trio.to_thread.run_sync(archive.write, _read_embedded(files))
+                await trio.to_thread.run_sync(archive.write, _read_embedded_logos(files))
         except (CheckoutFailed, OSError) as error:
             log.warning("catalog_logos_unavailable", source=source.name, reason=str(error))
             archive.retry_at_s = trio.current_time() + _RETRY_S
@@ -95,12 +95,12 @@ class Logos:
             archive.loaded.set()
 
 
-def _read_checkout(folder: Path, files: Mapping[str, str]) -> Iterable[tuple[str, bytes]]:
+def _read_logos_from_checkout(folder: Path, files: Mapping[str, str]) -> Iterable[tuple[str, bytes]]:
     for name, file in find_logos(folder, files, _MAX_TOTAL_BYTES).items():
         yield name, file.read_bytes()
 
 
-def _read_embedded(files: Mapping[str, str]) -> Iterable[tuple[str, bytes]]:
+def _read_embedded_logos(files: Mapping[str, str]) -> Iterable[tuple[str, bytes]]:
     for key, text in files.items():
         if key.endswith(EMBEDDED):
             try:

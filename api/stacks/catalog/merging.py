@@ -21,14 +21,14 @@ _EXCLUDES = {"redirect": "timeout"}
 """YAML keys that the merge treats as the same key, because a route that redirects cannot also have a timeout."""
 
 
-class _Change(Struct, frozen=True):
+class _LineEdit(Struct, frozen=True):
     """An edit that replaces the lines from `start` up to `end` with `lines`."""
 
     start: int
     end: int
     lines: list[str]
 
-    def overlaps(self, other: _Change) -> bool:
+    def overlaps(self, other: _LineEdit) -> bool:
         return self.start < other.end and other.start < self.end
 
 
@@ -57,8 +57,8 @@ def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tup
 
 def merge_texts(base: str, own: str, new: str, *, is_yaml: bool = False) -> tuple[str, list[str]]:
     """Apply the changes from `base` to `new` to `own`. Return the result and descriptions of skipped changes."""
-    lines = _split(base)
-    ours, theirs = (list(_list_changes(lines, _split(text))) for text in (own, new))
+    lines = _split_lines(base)
+    ours, theirs = (list(_diff_lines(lines, _split_lines(text))) for text in (own, new))
     theirs = [each for each in theirs if each not in ours]
     lost = [each for each in theirs if any(map(each.overlaps, ours))]
     merged = _apply(lines, [*ours, *(each for each in theirs if each not in lost)])
@@ -72,9 +72,9 @@ def merge_texts(base: str, own: str, new: str, *, is_yaml: bool = False) -> tupl
     return "".join(line for line, _ in merged), described
 
 
-def _apply(lines: list[str], changes: list[_Change]) -> list[tuple[str, _Change | None]]:
+def _apply(lines: list[str], changes: list[_LineEdit]) -> list[tuple[str, _LineEdit | None]]:
     """Apply `changes`, and return each resulting line with the change that it came from, if any."""
-    merged: list[tuple[str, _Change | None]] = []
+    merged: list[tuple[str, _LineEdit | None]] = []
     at = 0
     # Of two insertions at the same place, the more indented one continues the block above, so it goes first.
     for change in sorted(changes, key=lambda each: (each.start, each.end, -_measure_indent(each.lines))):
@@ -102,24 +102,26 @@ def _find_repeated_keys(text: str) -> Iterator[int]:
             yield from (number for each in numbers.values() if len(each) > 1 for number in each)
 
 
-def describe_changes(before: ComposeFiles, after: ComposeFiles) -> str:
+def make_unified_diff(before: ComposeFiles, after: ComposeFiles) -> str:
     """Return a unified diff."""
     old, new = _list_files(before), _list_files(after)
     empty = LocalFile(content="")
     texts = ((name, old.get(name, empty).content, new.get(name, empty).content) for name in {**old, **new})
-    return "".join(line for name, a, b in texts for line in difflib.unified_diff(_split(a), _split(b), name, name))
+    return "".join(
+        line for name, a, b in texts for line in difflib.unified_diff(_split_lines(a), _split_lines(b), name, name)
+    )
 
 
 def _list_files(files: ComposeFiles) -> dict[str, LocalFile]:
     return {_COMPOSE: LocalFile(content=files.file), _VARIABLES: LocalFile(content=files.variables), **files.files}
 
 
-def _split(text: str) -> list[str]:
+def _split_lines(text: str) -> list[str]:
     """Split `text` into lines with normalised line endings, which an editor may have changed."""
     return [f"{line}\n" for line in text.replace("\r\n", "\n").removesuffix("\n").split("\n")] if text else []
 
 
-def _list_changes(before: list[str], after: list[str]) -> Iterator[_Change]:
+def _diff_lines(before: list[str], after: list[str]) -> Iterator[_LineEdit]:
     matcher = difflib.SequenceMatcher(None, before, after, autojunk=len(before) > 2000)
     for kind, start, end, first, last in matcher.get_opcodes():
         if kind == "equal":
@@ -128,9 +130,9 @@ def _list_changes(before: list[str], after: list[str]) -> Iterator[_Change]:
         keys = difflib.SequenceMatcher(None, _list_keys(before[start:end]), _list_keys(after[first:last]))
         for inner, a, b, c, d in keys.get_opcodes():
             if inner == "equal":
-                yield from (_Change(start + a + n, start + a + n + 1, [after[first + c + n]]) for n in range(b - a))
+                yield from (_LineEdit(start + a + n, start + a + n + 1, [after[first + c + n]]) for n in range(b - a))
             else:
-                yield _Change(start + a, start + b, after[first + c : first + d])
+                yield _LineEdit(start + a, start + b, after[first + c : first + d])
 
 
 def _list_keys(lines: list[str]) -> list[str]:

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.formats.compose.extensions.databases import list_start_words
+from api.formats.compose.extensions.databases import list_command_line_words
 from api.stacks.catalog.images import Facts
-from api.stacks.catalog.layout import Layout, split_mount
-from api.stacks.catalog.servers import Server, find_server, is_below
-from consensus.model.anonymous_volume import container_paths
+from api.stacks.catalog.layout import ProjectDraft, split_mount
+from api.stacks.catalog.servers import DatabaseServer, find_server, is_at_or_below
+from consensus.model.anonymous_volume import list_container_anonymous_paths
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from runtime.engine.image_facts import ImageFacts
@@ -29,7 +29,7 @@ _OTHER_USE = re.compile(
 )
 
 
-class Storage(Struct, frozen=True, kw_only=True):
+class ServiceStorage(Struct, frozen=True, kw_only=True):
     """The locations where a service stores its data.
 
     Attributes:
@@ -40,7 +40,7 @@ class Storage(Struct, frozen=True, kw_only=True):
         anonymous: the service's other directories, for which Docker would create anonymous volumes.
     """
 
-    server: Server | None = None
+    server: DatabaseServer | None = None
     volume: str = ""
     inside: str = ""
     root: str = ""
@@ -48,29 +48,29 @@ class Storage(Struct, frozen=True, kw_only=True):
     anonymous: list[str] = []
 
 
-def map_storage(wanted: DesiredObjects, facts: Facts) -> dict[str, Storage]:
+def map_service_storage(wanted: DesiredObjects, facts: Facts) -> dict[str, ServiceStorage]:
     return {name: _find_storage(app, wanted, facts.get(app.image, ImageFacts())) for name, app in wanted.apps.items()}
 
 
-def _find_storage(app: AppSpec, wanted: DesiredObjects, image: ImageFacts) -> Storage:
+def _find_storage(app: AppSpec, wanted: DesiredObjects, image: ImageFacts) -> ServiceStorage:
     # Only search `.conf` and `.cnf` files, because scripts also mention other directories, such as backup directories.
     names = (each.name for each in app.configs if each.path("config").endswith((".conf", ".cnf")))
     configs = (wanted.configs[name].content or "" for name in names if name in wanted.configs)
-    settings = "\n".join([" ".join(["", *list_start_words(app)]), *configs])
-    anonymous = container_paths(app, app, image.volumes)
+    settings = "\n".join([" ".join(["", *list_command_line_words(app)]), *configs])
+    anonymous = list_container_anonymous_paths(app, app, image.volumes)
     if (server := find_server(app, image, settings)) is None:
-        return Storage(anonymous=anonymous)
+        return ServiceStorage(anonymous=anonymous)
     # The data is written to the deepest mount, so an image's `VOLUME` hides a named volume mounted on a parent
     # directory.
     is_implied = image == ImageFacts() and server.declares_root
-    hiding = container_paths(app, app, [server.root]) if is_implied else anonymous
+    hiding = list_container_anonymous_paths(app, app, [server.root]) if is_implied else anonymous
     volumes = {posixpath.normpath(each.mount_path): each.name for each in app.volumes}
     others = [posixpath.normpath(each.mount_path) for mounts in (app.binds, app.scratch) for each in mounts]
     place = max(
-        (each for each in (*volumes, *others, *hiding) if is_below(server.directory, each)), key=len, default=""
+        (each for each in (*volumes, *others, *hiding) if is_at_or_below(server.directory, each)), key=len, default=""
     )
     if place and place not in hiding:
-        return Storage(server=server, volume=volumes.get(place, ""), inside=server.directory.removeprefix(place))
+        return ServiceStorage(server=server, volume=volumes.get(place, ""), inside=server.directory.removeprefix(place))
     shared = {each.name for other in wanted.apps.values() if other is not app for each in other.volumes}
     used = " ".join([settings, *app.env.values()]).replace(server.directory, "")
     strays = [
@@ -78,11 +78,11 @@ def _find_storage(app: AppSpec, wanted: DesiredObjects, image: ImageFacts) -> St
         for each in app.volumes
         if not (each.read_only or each.name in shared or each.mount_path in used or _OTHER_USE.search(each.mount_path))
     ]
-    root = place or (server.root if is_below(server.directory, server.root) else server.directory)
-    return Storage(server=server, root=root, stray=strays[0] if len(strays) == 1 else None)
+    root = place or (server.root if is_at_or_below(server.directory, server.root) else server.directory)
+    return ServiceStorage(server=server, root=root, stray=strays[0] if len(strays) == 1 else None)
 
 
-def find_corrections(storage: Mapping[str, Storage]) -> Corrections:
+def find_mount_corrections(storage: Mapping[str, ServiceStorage]) -> Corrections:
     """Return the corrections that move misplaced volume mounts to the servers' data directories.
 
     Only apply them to a stack that has no data yet. In any other stack, moving a mount would hide the data that was
@@ -91,7 +91,7 @@ def find_corrections(storage: Mapping[str, Storage]) -> Corrections:
     return {name: {each.stray.mount_path: each.root} for name, each in storage.items() if each.stray}
 
 
-def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
+def correct_mounts(layout: ProjectDraft, corrections: Corrections) -> list[str]:
     """Apply `corrections` to the mounts in `layout`, and return a warning for each changed mount.
 
     Raises BrokenTemplate.
@@ -99,7 +99,7 @@ def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
     warnings = []
     for name, service in layout.services.items():
         moves = {posixpath.normpath(old): new for old, new in corrections.get(name.lower(), {}).items()}
-        for i, mount in enumerate(layout.list_items(name, "volumes") if moves else ()):
+        for i, mount in enumerate(layout.get_service_list(name, "volumes") if moves else ()):
             source, target, mode = split_mount(mount)
             if source and (new := moves.get(posixpath.normpath(layout.resolve(target)))):
                 text = ":".join(filter(None, (source, new, mode)))
@@ -111,7 +111,7 @@ def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
     return warnings
 
 
-def warn_of_storage(wanted: DesiredObjects, storage: Mapping[str, Storage]) -> Iterator[str]:
+def warn_of_data_outside_volumes(wanted: DesiredObjects, storage: Mapping[str, ServiceStorage]) -> Iterator[str]:
     """Yield a warning for each service whose data is, or may be, outside the replicated and backed-up volumes."""
     for name, each in storage.items():
         app, server = wanted.apps[name], each.server

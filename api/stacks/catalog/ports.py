@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.http.errors import InvalidRequest
-from api.stacks.catalog.layout import Layout
+from api.stacks.catalog.layout import ProjectDraft
 from consensus.store.state import State
 
 _RANGE = r"(?P<first>[0-9]{1,5})(?:-(?P<last>[0-9]{1,5}))?"
@@ -19,7 +19,7 @@ _SHORT = re.compile(rf"(?P<before>(?:.*:)?){_RANGE}(?P<after>:[0-9-]+(?:/\w+)?)"
 _LONG = re.compile(rf"(?P<before>){_RANGE}(?P<after>)")
 
 
-class _Published(NamedTuple):
+class _PublishedPortEntry(NamedTuple):
     """An entry in a service's `ports` list that has a fixed host port. `position` is its index in `entries`."""
 
     entries: list[Any]
@@ -27,17 +27,17 @@ class _Published(NamedTuple):
     parts: re.Match[str]
 
 
-def _find_published(layout: Layout) -> Iterator[_Published]:
+def _find_published_entries(layout: ProjectDraft) -> Iterator[_PublishedPortEntry]:
     for name, service in layout.services.items():
-        for position, entry in enumerate(layout.list_items(name, "ports")):
+        for position, entry in enumerate(layout.get_service_list(name, "ports")):
             form, text = (_LONG, entry.get("published")) if isinstance(entry, dict) else (_SHORT, entry)
             if (parts := form.fullmatch(layout.resolve(str(text)).strip())) and int(parts["first"]):
-                yield _Published(service["ports"], position, parts)
+                yield _PublishedPortEntry(service["ports"], position, parts)
 
 
-def list_published(layout: Layout) -> list[int]:
+def list_published_ports(layout: ProjectDraft) -> list[int]:
     """Return the host ports that the template publishes. A port range is represented by its first port."""
-    return sorted({int(each.parts["first"]) for each in _find_published(layout)})
+    return sorted({int(each.parts["first"]) for each in _find_published_entries(layout)})
 
 
 def check_ports(given: Collection[str], published: Sequence[int]) -> None:
@@ -50,12 +50,12 @@ def check_ports(given: Collection[str], published: Sequence[int]) -> None:
             )
 
 
-def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
+def remap_ports(layout: ProjectDraft, ports: Mapping[str, int]) -> None:
     """Replace the template's published ports according to `ports`, which maps old numbers to new numbers.
 
     A port range is shifted as a whole. Raises InvalidRequest.
     """
-    for entries, position, parts in _find_published(layout):
+    for entries, position, parts in _find_published_entries(layout):
         old = int(parts["first"])
         if (first := ports.get(str(old), old)) == old:
             continue
@@ -65,10 +65,10 @@ def remap_ports(layout: Layout, ports: Mapping[str, int]) -> None:
         entries[position] = entries[position] | {"published": text} if isinstance(entries[position], dict) else text
 
 
-def has_taken_port(state: State, stack: str, wanted: DesiredObjects) -> bool:
+def has_port_conflict(state: State, stack: str, wanted: DesiredObjects) -> bool:
     """Return whether an app outside the stack already publishes a port that the stack needs."""
     ports = (port.published for app in wanted.apps.values() for port in app.ports)
-    owners = (state.find_publisher(port) for port in ports if port is not None)
+    owners = (state.find_app_publishing_port(port) for port in ports if port is not None)
     return any(state.apps[owner].spec.namespace != stack for owner in owners if owner is not None)
 
 
@@ -84,7 +84,7 @@ def warn_of_old_ports(wanted: DesiredObjects, ports: Mapping[str, int]) -> Itera
             yield f"port {old} is now {new}, but is still in {', '.join(sorted(names))}: change it if clients use it"
 
 
-def choose_route_ports(layout: Layout, exposed: Mapping[str, Sequence[int]]) -> None:
+def choose_route_ports(layout: ProjectDraft, exposed: Mapping[str, Sequence[int]]) -> None:
     """Choose a target port for each route that has none, from the ports that the service's image exposes.
 
     The port guessed earlier is kept if the image exposes it. Otherwise the lowest exposed port is used, as Traefik

@@ -13,11 +13,11 @@ from msgspec import Struct
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.formats.compose.extensions.databases import list_unmanaged_postgres_apps
-from api.stacks.catalog.layout import Layout
-from api.stacks.catalog.mounts import Storage
+from api.stacks.catalog.layout import ProjectDraft
+from api.stacks.catalog.mounts import ServiceStorage
 from consensus.model.app_spec import AppSpec
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumePolicy
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.copy_records import is_member
 from consensus.queries.volumes.update_snapshots import get_snapshot_limit
 from consensus.queries.volumes.volume_groups import (
@@ -55,7 +55,7 @@ class PlannedVolume(Struct, frozen=True, kw_only=True):
     fails_over: bool
 
 
-def can_protect(state: State, stack: str) -> bool:
+def can_fail_over_volumes(state: State, stack: str) -> bool:
     """Return whether enough nodes can hold volume replicas to allow automatic failover."""
     return count_pool_hosts(state, stack) >= MIN_NODES_TO_FENCE
 
@@ -64,7 +64,7 @@ def has_replicas(state: State, stack: str) -> bool:
     return any(find_policy(state, key).copies > 1 for key in list_keys(state, "volumes", stack))
 
 
-def add_volume_default(layout: Layout, wanted: DesiredObjects, field: str, value: str) -> None:
+def add_volume_default(layout: ProjectDraft, wanted: DesiredObjects, field: str, value: str) -> None:
     """Add a default setting for all volumes to `layout`, if the project has any local volume.
 
     `wanted` holds the apps and volumes that `layout` describes. Raises BrokenTemplate.
@@ -73,7 +73,7 @@ def add_volume_default(layout: Layout, wanted: DesiredObjects, field: str, value
         layout.get_extension().setdefault(field, value)
 
 
-def add_databases(layout: Layout, wanted: DesiredObjects, eligible: Collection[str]) -> None:
+def enable_managed_databases(layout: ProjectDraft, wanted: DesiredObjects, eligible: Collection[str]) -> None:
     """Turn the PostgreSQL servers among the `eligible` services into managed databases.
 
     Raises BrokenTemplate.
@@ -85,9 +85,9 @@ def add_databases(layout: Layout, wanted: DesiredObjects, eligible: Collection[s
 
 
 def plan_volumes(
-    state: State, stack: str, wanted: DesiredObjects, storage: Mapping[str, Storage]
+    state: State, stack: str, wanted: DesiredObjects, storage: Mapping[str, ServiceStorage]
 ) -> dict[str, PlannedVolume]:
-    homes, hosts, planned = map_namespaces(state, "volumes"), count_pool_hosts(state, stack), {}
+    homes, hosts, planned = make_namespace_lookup(state, "volumes"), count_pool_hosts(state, stack), {}
     can_fence = sum(is_member(state, node_id) for node_id in state.nodes) >= MIN_NODES_TO_FENCE
     for name, declared in wanted.volumes.items():
         key = find_or_make_key(homes, stack, name)
@@ -115,13 +115,13 @@ def plan_volumes(
     return planned
 
 
-def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: bool) -> Iterator[str]:
+def describe_volume_replicas(volumes: Mapping[str, PlannedVolume], *, may_get_copies: bool) -> Iterator[str]:
     """Yield sentences that explain which volumes survive a node failure, and the cost of replicating them."""
     copied = {name: each for name, each in volumes.items() if each.is_copied}
     for fails_over, how in ((True, "if the first one dies"), (False, "only after `hivemind volume promote`")):
         if names := [name for name, each in copied.items() if each.fails_over == fails_over]:
             yield (
-                f"A second node keeps a replica of {_list_volumes(names)}, and takes over {how}. That takes the space"
+                f"A second node keeps a replica of {_format_volume_names(names)}, and takes over {how}. That takes the space"
                 " twice, and writes are slower in the storage pool."
             )
     for database in filter(None, (each.database for each in copied.values())):
@@ -130,10 +130,10 @@ def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: boo
         advice = f" With {MIN_NODES_TO_FENCE} nodes, installing again adds replicas." if may_get_copies else ""
         if all(volumes[name].is_pooled and volumes[name].policy.awaits_replica for name in alone):
             advice = f" With {MIN_NODES_TO_FENCE} nodes, replicas are added automatically if there is room."
-        yield f"This install creates no replica of {_list_volumes(alone)} on another node.{advice}"
+        yield f"This install creates no replica of {_format_volume_names(alone)} on another node.{advice}"
 
 
-def describe_losses(wanted: DesiredObjects, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
+def describe_failover_data_loss(wanted: DesiredObjects, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
     """Yield sentences that explain which writes a failover can lose, and how durable responses prevent that.
 
     With durable responses, the reply to an HTTP write is delayed until the written data is replicated.
@@ -152,7 +152,7 @@ def describe_losses(wanted: DesiredObjects, volumes: Mapping[str, PlannedVolume]
         limit = f", and up to {limit_s:g} s in an automatic failover" if limit_s else ""
         mismatch = " A database may then refer to files that are missing." if len(volumes) > 1 else ""
         yield (
-            f"A failover can lose the latest writes to the files in {_list_volumes(lagging)}: usually those of a few"
+            f"A failover can lose the latest writes to the files in {_format_volume_names(lagging)}: usually those of a few"
             f" seconds{limit}.{mismatch}"
         )
         if any(app.routes for app in wanted.apps.values()):
@@ -162,12 +162,12 @@ def describe_losses(wanted: DesiredObjects, volumes: Mapping[str, PlannedVolume]
 def describe_pool(state: State, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
     if pooled := [name for name, each in volumes.items() if each.is_pooled and not each.is_copied]:
         uses = "updates and backups" if get_snapshot_limit(state) else "backups"
-        yield f"The storage pool holds {_list_volumes(pooled)}, so {uses} get snapshots. Writes are slower there."
+        yield f"The storage pool holds {_format_volume_names(pooled)}, so {uses} get snapshots. Writes are slower there."
     if plain := [name for name, each in volumes.items() if not each.is_pooled]:
-        yield f"No storage pool holds {_list_volumes(plain)}, so updates and backups get no snapshots."
+        yield f"No storage pool holds {_format_volume_names(plain)}, so updates and backups get no snapshots."
 
 
-def describe_unprotected(wanted: DesiredObjects, storage: Mapping[str, Storage]) -> Iterator[str]:
+def describe_unprotected_paths(wanted: DesiredObjects, storage: Mapping[str, ServiceStorage]) -> Iterator[str]:
     """Yield a sentence for each service that writes outside the stack's local volumes."""
     for name, app in wanted.apps.items():
         remote = (each for each in app.volumes if getattr(wanted.volumes.get(each.name), "type", "") != "local")
@@ -177,5 +177,5 @@ def describe_unprotected(wanted: DesiredObjects, storage: Mapping[str, Storage])
             yield f"This install neither copies nor backs up the files that {name} writes to {', '.join(paths)}."
 
 
-def _list_volumes(names: Collection[str]) -> str:
+def _format_volume_names(names: Collection[str]) -> str:
     return f"volume{'s' if len(names) > 1 else ''} {', '.join(names)}"

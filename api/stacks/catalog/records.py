@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.stored_variables import open_secret, plan_secret
+from api.formats.compose.stored.stored_variables import open_secret, plan_stack_secret_write
 from api.http.errors import Conflict, InvalidRequest
-from api.stacks.catalog.values import Installed
+from api.stacks.catalog.values import InstalledValues
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.stack_deploy import KEPT_DEPLOYS
 from consensus.model.versions import MAX_BYTES
@@ -28,7 +28,7 @@ _ROUTE = re.compile(r"^ +- domain: (\S+)$", re.MULTILINE)
 """Matches a route in a generated compose file, as `Layout.write` formats it, and captures its domain."""
 
 
-class Version(Struct, frozen=True):
+class GeneratedFilesVersion(Struct, frozen=True):
     """The compose files generated from one `revision` of the template, before any changes by the user.
 
     `domain` and `values` are copied from the `Record` at that time. They are None in versions stored before Hivemind
@@ -67,17 +67,20 @@ class Record(Struct, frozen=True, kw_only=True):
     mounts: dict[str, dict[str, str]] = {}
     ports: dict[str, int] = {}
     exposed: dict[str, tuple[int, ...]] = {}
-    versions: list[Version] = []
+    versions: list[GeneratedFilesVersion] = []
 
-    def find_version(self, files: ComposeFiles | None) -> Version | None:
+    def find_version(self, files: ComposeFiles | None) -> GeneratedFilesVersion | None:
         """Return the version that a stack's `files` are based on, as identified by their first-line marker.
 
         Falls back to the newest version if no version matches.
         """
-        mark = _find_mark(files)
-        return next((each for each in self.versions if _find_mark(each.files) == mark), next(iter(self.versions), None))
+        mark = _find_version_marker(files)
+        return next(
+            (each for each in self.versions if _find_version_marker(each.files) == mark),
+            next(iter(self.versions), None),
+        )
 
-    def follow_rollback(self, files: ComposeFiles | None) -> Record:
+    def sync_with_files(self, files: ComposeFiles | None) -> Record:
         """Return a copy of the record with the domain and values that belong to the stack's current `files`.
 
         The domain and values may differ from the most recently recorded ones, because a rollback may have restored
@@ -88,19 +91,19 @@ class Record(Struct, frozen=True, kw_only=True):
             return self
         return replace(self, domain=version.domain, values=version.values)
 
-    def describe_installed(self, files: ComposeFiles | None) -> Installed:
+    def describe_installed(self, files: ComposeFiles | None) -> InstalledValues:
         """Return the hostnames and variables used by the stack with these `files`, or used before `stack rm`."""
         if (version := self.find_version(files)) is None:
-            return Installed()
+            return InstalledValues()
         lines = (files or version.files).variables.splitlines()
-        return Installed(frozenset(_ROUTE.findall(version.files.file)), frozenset(lines))
+        return InstalledValues(frozenset(_ROUTE.findall(version.files.file)), frozenset(lines))
 
     def add_version(self, revision: str, files: ComposeFiles) -> Record:
-        version = Version(revision, files, self.domain, self.values)
+        version = GeneratedFilesVersion(revision, files, self.domain, self.values)
         return replace(self, versions=[version, *(each for each in self.versions if each != version)][:KEPT_DEPLOYS])
 
 
-def mark_files(files: ComposeFiles, template: str) -> ComposeFiles:
+def add_version_marker(files: ComposeFiles, template: str) -> ComposeFiles:
     """Return `files` with a first-line marker comment that identifies the template version and options."""
     digest = hashlib.sha256(msgspec.msgpack.encode(files)).hexdigest()[:12]
     name = template.replace(" ", "-")
@@ -109,7 +112,7 @@ def mark_files(files: ComposeFiles, template: str) -> ComposeFiles:
     )
 
 
-def _find_mark(files: ComposeFiles | None) -> str:
+def _find_version_marker(files: ComposeFiles | None) -> str:
     found = None if files is None else _MARK.search(files.file)
     return "" if found is None else found[1]
 
@@ -131,7 +134,7 @@ def load_record(call: Call, stack: str) -> Record | None:
         ) from None
 
 
-def plan_record(call: Call, stack: str, record: Record) -> dict[str, Operation]:
+def plan_record_write(call: Call, stack: str, record: Record) -> dict[str, Operation]:
     """Return the API operation that stores `record`, in a dict keyed by a description of the operation.
 
     The result is empty if the same record is already stored. Raises InvalidRequest.
@@ -139,4 +142,4 @@ def plan_record(call: Call, stack: str, record: Record) -> dict[str, Operation]:
     value = zstandard.compress(msgspec.msgpack.encode(record))
     if len(value) > MAX_BYTES:
         raise InvalidRequest(f"template: expected files of at most {MAX_BYTES // 1024} KiB when compressed")
-    return plan_secret(call, stack, TEMPLATE_SECRET, value, "The template that the stack is from")
+    return plan_stack_secret_write(call, stack, TEMPLATE_SECRET, value, "The template that the stack is from")

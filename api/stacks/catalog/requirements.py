@@ -9,7 +9,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from api.admission.host_access.fields import Finding, find_restricted
+from api.admission.host_access.fields import RestrictedValue, find_restricted_values
 from api.admission.host_access.values import CheckContext
 from api.deploy_engine.desired_state import DesiredObjects
 from consensus.authorization.namespace_scope import EVERYWHERE
@@ -40,7 +40,7 @@ def list_requirements(state: State, stack: str, wanted: DesiredObjects) -> list[
     """Return a sentence for each setting that needs an admin's permission, and for the host ports opened."""
     scene, found = CheckContext(state, stack, EVERYWHERE), []
     for name, app in wanted.apps.items():
-        found += [f"{name} wants {_explain(finding)}." for finding in find_restricted(app, scene)]
+        found += [f"{name} wants {_describe_host_access(finding)}." for finding in find_restricted_values(app, scene)]
         ports = [f"{port.host_port}/{port.protocol}" for port in app.ports if port.host_port]
         ports += [f"a free port for {port.container_port}" for port in wanted.unnumbered_ports.get(name, ())]
         if ports:
@@ -52,7 +52,7 @@ def list_requirements(state: State, stack: str, wanted: DesiredObjects) -> list[
     return list(dict.fromkeys(found))
 
 
-def _explain(finding: Finding) -> str:
+def _describe_host_access(finding: RestrictedValue) -> str:
     field = finding.path.rpartition(".")[2]
     if isinstance(bind := finding.item, BindMount):
         path = posixpath.normpath(bind.host_path)
@@ -65,7 +65,7 @@ def _explain(finding: Finding) -> str:
     return f"a setting of `{field}` that needs an admin{f': {finding.reason}' if finding.reason else ''}"
 
 
-def list_logins(wanted: DesiredObjects) -> Iterator[tuple[str, str, str]]:
+def list_initial_logins(wanted: DesiredObjects) -> Iterator[tuple[str, str, str]]:
     """Yield `(service, name, value)` for each environment variable that looks like an app's initial login.
 
     Only apps that have a route are considered.

@@ -12,9 +12,9 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.extensions.databases import list_start_words
+from api.formats.compose.extensions.databases import list_command_line_words
 from consensus.model.app_spec import AppSpec
-from consensus.model.database import POSTGRES_IMAGES, guess_major
+from consensus.model.database import POSTGRES_IMAGES, guess_postgres_major
 from consensus.model.image import repository
 from runtime.engine.image_facts import ImageFacts
 
@@ -27,7 +27,7 @@ Each PostgreSQL version then has its own subdirectory in that volume.
 _OLDEST_DUMPED = 12
 
 
-class Server(Struct, frozen=True):
+class DatabaseServer(Struct, frozen=True):
     """The storage layout and dump support of a database server.
 
     Attributes:
@@ -57,7 +57,7 @@ class _ServerPattern(Struct, frozen=True):
     images: str
     program: str
     option: str
-    server: Server
+    server: DatabaseServer
 
 
 _KINDS = (
@@ -65,40 +65,43 @@ _KINDS = (
         POSTGRES_IMAGES.pattern,
         "postgres",
         r"data[_-]directory|-D(?! */etc/)",
-        Server(f"{_POSTGRES_HOME}/data", f"{_POSTGRES_HOME}/data", "postgres"),
+        DatabaseServer(f"{_POSTGRES_HOME}/data", f"{_POSTGRES_HOME}/data", "postgres"),
     ),
     _ServerPattern(
         "mysql|mariadb|percona(-server)?",
         "(mysql|mariadb)d(.safe)?",
         "datadir",
-        Server("/var/lib/mysql", "/var/lib/mysql", "mysql"),
+        DatabaseServer("/var/lib/mysql", "/var/lib/mysql", "mysql"),
     ),
-    _ServerPattern("redis|valkey", "(redis|valkey)-server", "dir", Server("/data", "/data", "redis")),
-    _ServerPattern("mongo(db)?", "mongod", "db[pP]ath", Server("/data/db", "/data/db")),
+    _ServerPattern("redis|valkey", "(redis|valkey)-server", "dir", DatabaseServer("/data", "/data", "redis")),
+    _ServerPattern("mongo(db)?", "mongod", "db[pP]ath", DatabaseServer("/data/db", "/data/db")),
     _ServerPattern(
-        "clickhouse(-server)?", "clickhouse-server", "path", Server("/var/lib/clickhouse", "/var/lib/clickhouse")
+        "clickhouse(-server)?",
+        "clickhouse-server",
+        "path",
+        DatabaseServer("/var/lib/clickhouse", "/var/lib/clickhouse"),
     ),
 )
 _VENDORS = {
-    "linuxserver/mariadb": Server("/config/databases", "/config", "mysql"),
-    "timescale/timescaledb-ha": Server(
+    "linuxserver/mariadb": DatabaseServer("/config/databases", "/config", "mysql"),
+    "timescale/timescaledb-ha": DatabaseServer(
         "/home/postgres/pgdata/data", "/home/postgres/pgdata", "postgres", declares_root=False
     ),
 }
 
 
-def is_below(path: str, folder: str) -> bool:
+def is_at_or_below(path: str, folder: str) -> bool:
     """Return whether `path` is `folder` or inside it."""
     return f"{path}/".startswith(f"{posixpath.normpath(folder).rstrip('/')}/")
 
 
-def find_server(app: AppSpec, image: ImageFacts, settings: str) -> Server | None:
+def find_server(app: AppSpec, image: ImageFacts, settings: str) -> DatabaseServer | None:
     """Return the database server that `app` runs, or None if it runs another program.
 
     `settings` is the text of the app's command and configuration files.
     """
     owner, name = repository(app.image).split("/")[-2:]
-    words = list_start_words(app)
+    words = list_command_line_words(app)
     for kind in _KINDS:
         # A partial name match such as `zulip-postgresql` may also be a client, so it only counts if a volume holds the
         # data directory.
@@ -109,7 +112,7 @@ def find_server(app: AppSpec, image: ImageFacts, settings: str) -> Server | None
         server = _VENDORS.get(f"{owner}/{name}") or (_describe_postgres(app, image) if is_postgres else kind.server)
         if owner.startswith("bitnami"):
             why = "dumps do not support Bitnami's images" if kind.server.preset else ""
-            server = Server(f"/bitnami/{name}/data", f"/bitnami/{name}", why_no_dump=why, declares_root=False)
+            server = DatabaseServer(f"/bitnami/{name}/data", f"/bitnami/{name}", why_no_dump=why, declares_root=False)
         option = re.search(
             rf"""(?:^[ \t]*|[ '"]--|-c ?| (?=-D))(?:{kind.option})[ =:'"]+(/[^\s'";]+)""", settings, re.M
         )
@@ -117,15 +120,15 @@ def find_server(app: AppSpec, image: ImageFacts, settings: str) -> Server | None
             server = replace(server, directory=posixpath.normpath(own), is_assumed=False)
         starts = not words or words[0].startswith("-") or re.fullmatch(kind.program, posixpath.basename(words[0]))
         is_wrapped = re.search(rf"(^|exec |&& |; |-c |entrypoint\.sh )({kind.program})( |$)", " ".join(words), re.M)
-        has_data = any(is_below(server.directory, each.mount_path) and not each.read_only for each in app.volumes)
+        has_data = any(is_at_or_below(server.directory, each.mount_path) and not each.read_only for each in app.volumes)
         if has_data or (is_named and (starts or is_wrapped)):
             return server
     return None
 
 
-def _describe_postgres(app: AppSpec, image: ImageFacts) -> Server:
+def _describe_postgres(app: AppSpec, image: ImageFacts) -> DatabaseServer:
     declared = image.env.get("PG_MAJOR", "")[:2]
-    major = int(declared) if declared.isdecimal() else guess_major(app.image)
+    major = int(declared) if declared.isdecimal() else guess_postgres_major(app.image)
     if major is None:
         # An official tag without a version number means the newest version. For other images, the template's mounts are
         # the only evidence.
@@ -136,7 +139,7 @@ def _describe_postgres(app: AppSpec, image: ImageFacts) -> Server:
     root = _POSTGRES_HOME if is_versioned else f"{_POSTGRES_HOME}/data"
     usual = f"{root}/{major or _VERSIONED_SINCE}/docker" if is_versioned else root
     is_too_old = major is not None and major < _OLDEST_DUMPED
-    return Server(
+    return DatabaseServer(
         posixpath.normpath(image.env.get("PGDATA") or usual),
         root,
         None if is_too_old else "postgres",

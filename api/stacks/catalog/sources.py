@@ -22,8 +22,8 @@ from api.http.errors import ApiError, InvalidRequest, NotFound, translate_refusa
 from api.stacks.catalog import logo_files
 from api.stacks.catalog.folders import MAX_SOURCE_BYTES, PATTERNS, read_templates
 from api.stacks.catalog.model import CatalogSourceBody, CatalogSourceItem
-from api.stacks.catalog.templates import Template, list_templates, name_licence, search_templates
-from api.views.container import time_or_none
+from api.stacks.catalog.templates import Template, detect_licence, list_templates, search_templates
+from api.views.container import format_optional_time
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import SetCatalogSource
 from consensus.log.errors import OutcomeUnknown, Unavailable
@@ -31,10 +31,10 @@ from consensus.log.features import CATALOG
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.origin import Origin
-from consensus.model.pipeline import is_ref
+from consensus.model.pipeline import is_valid_git_ref
 from consensus.model.secret import SecretUnavailable
-from consensus.outcomes import refuse_level
-from consensus.queries.namespaces import map_namespaces
+from consensus.outcomes import refuse_feature_level
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_key
 from runtime.pipelines.checkout import RefMissing, Repository
 from runtime.pipelines.git_urls import CheckoutFailed, check_url
@@ -62,7 +62,7 @@ class Catalog:
             async with self._fetching, trio.open_nursery() as nursery:
                 for source in list_sources(call):
                     if not source.files and only in ("", source.name):
-                        nursery.start_soon(self._fetch_initial, call, source)
+                        nursery.start_soon(self._fetch_source_first_time, call, source)
         sources, found = [source for source in list_sources(call) if source.files], []
         self._templates = {each.name: self._templates[each.name] for each in sources if each.name in self._templates}
         for source in (each for each in sources if only in ("", each.name)):
@@ -92,7 +92,7 @@ class Catalog:
         hint = f"similar ones are {', '.join(similar)}" if similar else "`hivemind catalog search` lists them"
         raise NotFound("; ".join([f"there is no template {reference!r}", hint, *self.list_warnings(call)]))
 
-    async def _fetch_initial(self, call: Call, source: CatalogSource) -> None:
+    async def _fetch_source_first_time(self, call: Call, source: CatalogSource) -> None:
         failed = self._failures.get(source.name)
         if failed is not None and trio.current_time() < failed[0]:
             return
@@ -124,11 +124,11 @@ def describe_source(source: CatalogSource) -> CatalogSourceItem:
         branch=source.branch,
         commit=source.commit,
         licence=source.licence,
-        read_at=time_or_none(source.read_at_s or None),
+        read_at=format_optional_time(source.read_at_s or None),
     )
 
 
-def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSource:
+def apply_source_settings(call: Call, name: str, body: CatalogSourceBody) -> CatalogSource:
     """Return the source `name` with the settings in `body` applied. Raises InvalidRequest."""
     if body.template_files is not None:
         if given := [field for field in ("url", "branch", "repository_secret") if getattr(body, field)]:
@@ -142,7 +142,7 @@ def change_source(call: Call, name: str, body: CatalogSourceBody) -> CatalogSour
     # Drop the old settings if the URL changes, so that one repository's credentials are never sent to another.
     kept = before if url == before.url else CatalogSource(name=name)
     branch = kept.branch if body.branch is None else body.branch
-    if branch and not is_ref(branch):
+    if branch and not is_valid_git_ref(branch):
         raise InvalidRequest(f"branch: expected the name of a branch, got {branch!r}")
     secret = kept.repository_secret if body.repository_secret is None else body.repository_secret
     return CatalogSource(name=name, url=url, branch=branch, repository_secret=secret)
@@ -157,7 +157,7 @@ async def read_source(
     ApiError.
     """
     if call.state.feature_level < CATALOG:
-        raise translate_refusal(refuse_level(call.state.feature_level, CATALOG))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, CATALOG))
     field, commit = "url" if files is None else "template_files", ""
     if files is None:
         try:
@@ -174,8 +174,8 @@ async def read_source(
     templates = await trio.to_thread.run_sync(list_templates, source.name, files)
     if not templates:
         raise InvalidRequest(f"{field}: expected templates, as NAME.yaml for Coolify or NAME/template.toml for Dokploy")
-    packed = await trio.to_thread.run_sync(_pack, files, field)
-    return replace(source, commit=commit, licence=name_licence(files), read_at_s=call.now_s, files=packed), templates
+    packed = await trio.to_thread.run_sync(_compress_source_files, files, field)
+    return replace(source, commit=commit, licence=detect_licence(files), read_at_s=call.now_s, files=packed), templates
 
 
 def _read_credentials(call: Call, secret: str) -> str:
@@ -183,7 +183,7 @@ def _read_credentials(call: Call, secret: str) -> str:
         return ""
     namespace, name = split(secret)
     call.identity.authorise_in(RequiredPermission(Access.OPERATE, "secrets:read"), namespace or DEFAULT)
-    key = find_key(map_namespaces(call.state, "secrets"), namespace or DEFAULT, name)
+    key = find_key(make_namespace_lookup(call.state, "secrets"), namespace or DEFAULT, name)
     if key is None:
         raise InvalidRequest(f"repository_secret: there is no secret {secret!r}")
     try:
@@ -192,7 +192,7 @@ def _read_credentials(call: Call, secret: str) -> str:
         raise InvalidRequest(f"repository_secret: {error}") from None
 
 
-def _pack(files: Mapping[str, str], field: str) -> bytes:
+def _compress_source_files(files: Mapping[str, str], field: str) -> bytes:
     data = msgspec.msgpack.encode(files)
     if len(data) > MAX_SOURCE_BYTES or len(packed := zstandard.compress(data, 9)) > _MAX_PACKED_BYTES:
         limits = f"{MAX_SOURCE_BYTES >> 20} MiB of templates, and {_MAX_PACKED_BYTES >> 20} MiB when compressed"

@@ -11,10 +11,10 @@ from msgspec import Struct
 
 from api.stacks.catalog import coolify, dokploy
 from api.stacks.catalog.folders import INSTRUCTIONS, LICENCE, META, SETTINGS, UNREADABLE
-from api.stacks.catalog.layout import BrokenTemplate, Layout, TemplateMetadata
+from api.stacks.catalog.layout import BrokenTemplate, ProjectDraft, TemplateMetadata
 from api.stacks.catalog.model import TemplateItem
 from api.stacks.catalog.values import Values
-from consensus.model.expansion import TooLarge, limit_document
+from consensus.model.expansion import TooLarge, limit_document_expansion
 
 _LICENCES = {
     r"\bMIT License": "MIT",
@@ -42,12 +42,12 @@ class Template(Struct, frozen=True, kw_only=True):
         texts = [text for name, text in sorted(self.files.items()) if name not in (META, INSTRUCTIONS)]
         return hashlib.sha256(msgspec.msgpack.encode(texts)).hexdigest()[:12]
 
-    def lay_out(self, values: Values) -> Layout:
+    def lay_out(self, values: Values) -> ProjectDraft:
         """Build the template's compose project, using `values` for its variables. Raises BrokenTemplate."""
         if self.item.problem:
             raise BrokenTemplate(self.item.problem)
         try:
-            with limit_document("variables, generated values and files"):
+            with limit_document_expansion("variables, generated values and files"):
                 if SETTINGS in self.files:
                     layout = dokploy.build_layout(self.files, values)
                 else:
@@ -67,11 +67,11 @@ def list_templates(source: str, files: Mapping[str, str]) -> list[Template]:
             grouped.setdefault(name, {})[file] = text
         elif not file and name.endswith(".yaml") and f"{name[:-5]}/{SETTINGS}" not in files:
             grouped[name[:-5]] = {name: text}
-    licence = name_licence(files)
+    licence = detect_licence(files)
     return [_parse_template(source, name, each, licence) for name, each in grouped.items()]
 
 
-def name_licence(files: Mapping[str, str]) -> str:
+def detect_licence(files: Mapping[str, str]) -> str:
     """Return the short name of the licence in `files`, such as "MIT".
 
     For an unrecognised licence, return its first line. Return "" if there is no licence file.
@@ -93,7 +93,7 @@ def _parse_template(source: str, name: str, files: Mapping[str, str], licence: s
         for file, text in files.items():
             if text.startswith(UNREADABLE):
                 raise BrokenTemplate(f"{file}: {text[1:]}")
-        about = dokploy.describe(files) if SETTINGS in files else coolify.describe(next(iter(files.values())))
+        about = dokploy.read_metadata(files) if SETTINGS in files else coolify.read_metadata(next(iter(files.values())))
     except BrokenTemplate as error:
         problem = clean_line(str(error), 300)
     name, website = clean_line(name, 100), clean_line(about.website, 300)

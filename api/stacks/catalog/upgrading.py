@@ -9,16 +9,16 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.changes import as_request
-from api.deploy_engine.deploying import check_request, commit, prepare
+from api.deploy_engine.changes import to_request_spec
+from api.deploy_engine.deploying import check_deploy_allowed, commit, prepare
 from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.submission import Submission, replanning
+from api.deploy_engine.submission import SubmitOptions, retry_on_stack_change
 from api.deps import Deps, ImageUnresolved
 from api.dispatch.call import Call
 from api.formats.compose.stored.renderings import load_rendering
 from api.http.errors import Conflict, NotFound
 from api.specs.identical_images import is_identical
-from api.specs.image_pins import list_unresolved_images, unpin
+from api.specs.image_pins import list_unresolved_images, strip_image_digests
 from api.specs.parallel_image_lookup import run_for_each
 from api.specs.retained_digests import RunningImages, is_from_catalog
 from api.stacks.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
@@ -40,7 +40,7 @@ An open dashboard lists the stacks twice a minute, and Docker Hub may count each
 RETRY_S = 900.0
 
 
-class _Lookup(Struct, frozen=True):
+class _RegistryLookup(Struct, frozen=True):
     """The cached registry responses for a stack, valid while the stack runs the tags and digests in `running`.
 
     `identical` holds the (app, tag) pairs for which the digest in `found` refers to the same image as the running
@@ -54,15 +54,15 @@ class _Lookup(Struct, frozen=True):
     expires_at_s: float
 
 
-class _LookupCache:
+class _RegistryLookupCache:
     """This node's cache of the most recent registry lookup for each stack."""
 
     def __init__(self, deps: Deps) -> None:
         self._resolve = deps.resolve_image
         self._compare = deps.compare_images
-        self._known: dict[str, _Lookup] = {}
+        self._known: dict[str, _RegistryLookup] = {}
 
-    async def look_up(self, call: Call, stack: str, specs: Sequence[AppSpec], *, refresh: bool) -> _Lookup:
+    async def look_up(self, call: Call, stack: str, specs: Sequence[AppSpec], *, refresh: bool) -> _RegistryLookup:
         state, now_s = call.state, call.now_s
         running = frozenset(pair for spec in specs for pair in _map_running_digests(spec).items())
         known = self._known.get(stack)
@@ -84,14 +84,14 @@ class _LookupCache:
         await run_for_each(resolve, sorted({tag for tag, _ in running}))
         self._known = {name: each for name, each in self._known.items() if now_s < each.expires_at_s}
         expires_at_s = now_s + (RETRY_S if problems else CACHE_S)
-        self._known[stack] = _Lookup(running, found, frozenset(identical), sorted(problems), expires_at_s)
+        self._known[stack] = _RegistryLookup(running, found, frozenset(identical), sorted(problems), expires_at_s)
         return self._known[stack]
 
 
 async def find_newer_images(call: Call, stack: str, *, refresh: bool) -> tuple[list[NewerImage], list[str]]:
     """Return the newer images available for a stack, and warnings about tags that could not be checked."""
     specs = _list_specs(call.state, stack)
-    lookup = await call.services.get_shared(_LookupCache).look_up(call, stack, specs, refresh=refresh)
+    lookup = await call.services.get_shared(_RegistryLookupCache).look_up(call, stack, specs, refresh=refresh)
     return _compare(call.state, specs, lookup), lookup.problems
 
 
@@ -101,16 +101,16 @@ async def upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswe
     This does not read the template, and changes no settings. Raises ApiError.
     """
     call.identity.authorise_in(VIEW_ENV, body.name)
-    return await replanning(call, body.name, lambda: _upgrade_once(call, body))
+    return await retry_on_stack_change(call, body.name, lambda: _attempt_upgrade(call, body))
 
 
-async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswer:
+async def _attempt_upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpgradeAnswer:
     stack = body.name
     if not (specs := _list_specs(call.state, stack)):
         raise NotFound(f"name: there is no stack {stack!r}")
     if not is_from_catalog(call.state, specs[0]):
         raise Conflict(f"name: stack {stack!r} is not from a template; use `hivemind stack deploy --pull always`")
-    lookup = await call.services.get_shared(_LookupCache).look_up(call, stack, specs, refresh=True)
+    lookup = await call.services.get_shared(_RegistryLookupCache).look_up(call, stack, specs, refresh=True)
     if lookup.problems and any(digest and tag not in lookup.found for tag, digest in lookup.running):
         # Refuse a partial upgrade, because the images of one application often only work in matching versions. Unpinned
         # images are exempt, since they may exist only locally.
@@ -133,10 +133,10 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
     if not images:
         return TemplateUpgradeAnswer(name=stack, message=message, revision=revision, objects=[], warnings=warnings)
     found, services = {each.image: lookup.found[each.image] for each in images}, {each.service for each in images}
-    written = (as_request(call.state, spec) for spec in specs)
+    written = (to_request_spec(call.state, spec) for spec in specs)
     apps = {spec.name: replace_digests(spec, found) for spec in written if spec.name in services}
-    submission = Submission(atomic=body.atomic, timeout_s=body.timeout or 0.0, source=DeploySource(kind="upgrade"))
-    seen, owner = check_request(call, stack, submission), Owner(STACK_LABEL, stack)
+    submission = SubmitOptions(atomic=body.atomic, timeout_s=body.timeout or 0.0, source=DeploySource(kind="upgrade"))
+    seen, owner = check_deploy_allowed(call, stack, submission), Owner(STACK_LABEL, stack)
     rendering = await load_rendering(call, stack)
 
     def renew(specs: Mapping[str, AppSpec]) -> dict[str, AppSpec]:
@@ -156,10 +156,10 @@ def _list_specs(state: State, stack: str) -> list[AppSpec]:
 
 def _map_running_digests(spec: AppSpec) -> dict[str, str]:
     """Return the running digest of each image tag in `spec` that a deploy would look up in a registry."""
-    return {tag: digests_by_image(spec)[tag].digest for tag in list_unresolved_images(unpin(spec))}
+    return {tag: digests_by_image(spec)[tag].digest for tag in list_unresolved_images(strip_image_digests(spec))}
 
 
-def _compare(state: State, specs: Sequence[AppSpec], lookup: _Lookup) -> list[NewerImage]:
+def _compare(state: State, specs: Sequence[AppSpec], lookup: _RegistryLookup) -> list[NewerImage]:
     running = RunningImages(state, specs)
     return [
         NewerImage(

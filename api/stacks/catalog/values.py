@@ -25,7 +25,7 @@ _VALUES_PER_DRAW = 4
 _NO_DOMAIN = "example.com"
 
 
-class Installed(msgspec.Struct, frozen=True):
+class InstalledValues(msgspec.Struct, frozen=True):
     """The hostnames and variables that an installed stack already uses.
 
     An update must keep them, even where a fresh installation would get different values.
@@ -61,7 +61,7 @@ class Values:
         given: Mapping[str, str] = {},
         plain: Mapping[str, str] = {},
         secret: Mapping[str, str] = {},
-        installed: Installed | None = None,
+        installed: InstalledValues | None = None,
     ) -> None:
         self.stack, self.domain, self.now_s = stack, domain, now_s
         self.plain, self.secret = dict(plain), dict(secret)
@@ -69,7 +69,7 @@ class Values:
         self.hosts: set[str] = set()
         self.shown_domain = domain or _NO_DOMAIN
         self.can_use_domain = False
-        self.installed = installed or Installed()
+        self.installed = installed or InstalledValues()
         self._given = given
 
     def generate(self, name: str, make: Callable[[], str], *, is_secret: bool = True) -> str:
@@ -91,14 +91,14 @@ class Values:
         known = self._find(name, is_secret)
         return (known or "1") if is_required else default if known is None else known
 
-    def name_host(self, name: str, label: str) -> str:
+    def choose_hostname(self, name: str, label: str) -> str:
         """Return the hostname for the variable `name`: the app's domain, or a subdomain if `label` is given."""
         label = re.sub(r"[^a-z0-9]+", "-", label.lower())[:63].strip("-")
         host = self.choose(name, f"{label}.{self.shown_domain}") if label else self.shown_domain
         self.hosts.add(host)
         return host
 
-    def offer_domain(self) -> bool:
+    def request_optional_domain(self) -> bool:
         """Record that the template has optional routes, and return whether a domain is available for them."""
         self.can_use_domain = True
         return bool(self.domain or self.hosts)
@@ -133,7 +133,7 @@ class Values:
         return value
 
 
-def is_within(host: str, domain: str) -> bool:
+def is_within_domain(host: str, domain: str) -> bool:
     """Return whether `host` is `domain` or one of its subdomains."""
     return f".{host}".endswith(f".{domain}")
 
@@ -142,14 +142,14 @@ def _make_key(name: str) -> str:
     return re.sub(r"\W", "_", name, flags=re.ASCII)
 
 
-def make_text(length: int, alphabet: str = LETTERS) -> str:
+def make_random_string(length: int, alphabet: str = LETTERS) -> str:
     spend(values=_VALUES_PER_DRAW * length)
     return "".join(RANDOM.choice(alphabet) for _ in range(length))
 
 
-def make_user(length: int, alphabet: str = LOWERCASE) -> str:
+def make_random_username(length: int, alphabet: str = LOWERCASE) -> str:
     """Return a random user name that begins with a letter, as databases and Linux require."""
-    return RANDOM.choice(string.ascii_lowercase) + make_text(length - 1, alphabet)
+    return RANDOM.choice(string.ascii_lowercase) + make_random_string(length - 1, alphabet)
 
 
 def make_base64(size: int) -> str:
@@ -157,7 +157,7 @@ def make_base64(size: int) -> str:
 
 
 def make_hex(length: int) -> str:
-    return make_text(length, "0123456789abcdef")
+    return make_random_string(length, "0123456789abcdef")
 
 
 def sign_token(claims: Mapping[str, Any], key: str) -> str:

@@ -11,29 +11,25 @@ from itertools import islice
 import trio
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.added_databases import complete_databases, keep_database_images
-from api.deploy_engine.deploying import check_request, commit, prepare
+from api.deploy_engine.added_databases import fill_database_defaults, keep_database_images
+from api.deploy_engine.deploying import check_deploy_allowed, commit, prepare
 from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.execution import Deployed, dry_run_plan, execute
-from api.deploy_engine.expansions import check_expansions, needs_database_variables
+from api.deploy_engine.expansions import check_variable_references, uses_newer_variable_fields
 from api.deploy_engine.settings_patch import (
     StackSettingsChange,
     VariableChanges,
     describe_changes,
     patch_settings,
 )
-from api.deploy_engine.settings_store import (
-    load_settings,
-    plan_settings,
-    rely_on_settings,
-)
-from api.deploy_engine.submission import Submission, replanning
-from api.dispatch.call import Call, refuse_problems
-from api.formats.compose.stored.renderings import describe_running, load_rendering
-from api.formats.compose.stored.secret_variables import keep_secret
+from api.deploy_engine.settings_store import limit_to_settings_author, load_settings, plan_settings
+from api.deploy_engine.submission import SubmitOptions, retry_on_stack_change
+from api.dispatch.call import Call, raise_for_problems
+from api.formats.compose.stored.renderings import collect_deployed_objects, load_rendering
+from api.formats.compose.stored.secret_variables import mark_secret_overrides
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.stacks.deploying import StackAnswer
-from api.stacks.settings.rendering import render_change
+from api.stacks.settings.rendering import render_settings_change
 from api.views.stack import LABEL
 from consensus.log.features import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
@@ -43,7 +39,7 @@ from consensus.model.secret_references import MIN_SECRET_LENGTH
 from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
-from consensus.outcomes import refuse_level
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.stacks.operations import explain_refusal
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 
@@ -53,48 +49,50 @@ _MAX_NAMED_CHANGES = 20
 async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> StackAnswer:
     """Store the changed settings and deploy them. Raises ApiError, in which case nothing was changed."""
     if call.state.feature_level < STACK_SETTINGS:
-        raise translate_refusal(refuse_level(call.state.feature_level, STACK_SETTINGS))
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, STACK_SETTINGS))
     if (preview := call.state.previews.get(stack)) is not None and preview.has_namespace:
         raise Conflict(f"stack {stack!r} is a preview, and has no settings of its own; change those of {preview.stack}")
-    done = await replanning(call, stack, lambda: _change_once(call, stack, body))
+    done = await retry_on_stack_change(call, stack, lambda: _attempt_settings_change(call, stack, body))
     message = "Settings saved" if done.deploy is None else "Stack deploy started"
     return StackAnswer(name=stack, message="Nothing was changed" if body.dry_run else message, **asdict(done))
 
 
-async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
-    from api.deploy_engine.field_changes import resolve_fields
-    from api.deploy_engine.field_checks import check_fields
-    from api.stacks.build_settings import check_build, warn_of_next_build
+async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
+    from api.deploy_engine.field_changes import resolve_field_edits
+    from api.deploy_engine.field_checks import check_patches_and_extends
+    from api.stacks.build_settings import validate_build_settings, warn_of_next_build
 
     state = call.state
     if reason := explain_refusal(state, Step.SETTINGS_CHANGE, stack):
         raise Conflict(reason)
     call.depend_on_name("secrets", stack, SETTINGS_SECRET)
     newest = find_newest_deploy(state, stack)
-    submission = Submission(atomic=True, timeout_s=body.timeout or 0.0, follows=0 if newest is None else newest.number)
-    check_request(call, stack, submission)
+    submission = SubmitOptions(
+        atomic=True, timeout_s=body.timeout or 0.0, follows=0 if newest is None else newest.number
+    )
+    check_deploy_allowed(call, stack, submission)
     present = keep_database_images(state, stack, load_settings(call, stack))
-    rely_on_settings(call, stack, present)
+    limit_to_settings_author(call, stack, present)
     previous = await load_rendering(call, stack)
-    running = await trio.to_thread.run_sync(describe_running, state, stack)
+    running = await trio.to_thread.run_sync(collect_deployed_objects, state, stack)
     _check_removals("variables", body.variables, present.variables)
-    body = resolve_fields(body, present, previous.source)
+    body = resolve_field_edits(body, present, previous.source)
     if any(each.has_field_settings for each in body.services.values()) and state.feature_level < FIELD_SETTINGS:
-        raise translate_refusal(refuse_level(state.feature_level, FIELD_SETTINGS))
-    if needs_database_variables(body) and state.feature_level < DATABASE_VARIABLES:
-        raise translate_refusal(refuse_level(state.feature_level, DATABASE_VARIABLES))
+        raise translate_refusal(refuse_feature_level(state.feature_level, FIELD_SETTINGS))
+    if uses_newer_variable_fields(body) and state.feature_level < DATABASE_VARIABLES:
+        raise translate_refusal(refuse_feature_level(state.feature_level, DATABASE_VARIABLES))
     if body.build.list_fields() and state.feature_level < BUILD_SETTINGS:
-        raise translate_refusal(refuse_level(state.feature_level, BUILD_SETTINGS))
-    if body.is_empty:
+        raise translate_refusal(refuse_feature_level(state.feature_level, BUILD_SETTINGS))
+    if body.is_database_empty:
         return Deployed([], ["the edit changes no field"])
-    refuse_problems(body.problems())
-    body = complete_databases(state, stack, body, present, running)
+    raise_for_problems(body.problems())
+    body = fill_database_defaults(state, stack, body, present, running)
     _check_services(stack, body, present, running, {*previous.apps, *previous.jobs})
-    body = await keep_secret(call, stack, body, present, running)
-    settings = _retain_images(present, patch_settings(present, body), running)
-    check_fields(body, settings, running)
-    check_expansions(body, present, settings)
-    check_build(body, settings)
+    body = await mark_secret_overrides(call, stack, body, present, running)
+    settings = _record_removed_db_images(present, patch_settings(present, body), running)
+    check_patches_and_extends(body, settings, running)
+    check_variable_references(body, present, settings)
+    validate_build_settings(body, settings)
     warnings = list(_warn_about_short_secrets(settings, body.variables))
     warnings += warn_of_next_build(call, stack, body, (present, settings), previous.source)
     has_services = running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())
@@ -103,10 +101,10 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
         warnings += [] if has_services else [f"stack {stack} has no services yet; its first deploy gets the settings"]
         return Deployed([], warnings)
 
-    if any(each.database for each in body.services.values()) and not _has_own_services(running, settings):
+    if any(each.database for each in body.services.values()) and not _has_non_database_services(running, settings):
         warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")
-    wanted, notes = await render_change(call, stack, body, (present, settings), previous, running)
-    submission = replace(submission, source=_describe_source(previous.source, body))
+    wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
+    submission = replace(submission, source=_make_deploy_source(previous.source, body))
     owner, more = Owner(LABEL, stack), plan_settings(call, stack, wanted.settings or settings)
     plan, of_images = await prepare(
         call, stack, wanted, state, owner=owner, prune=True, dry_run=body.dry_run, submission=submission
@@ -115,7 +113,9 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
 
 
-def _retain_images(applied: StackSettings, settings: StackSettings, running: DesiredObjects) -> StackSettings:
+def _record_removed_db_images(
+    applied: StackSettings, settings: StackSettings, running: DesiredObjects
+) -> StackSettings:
     removed = applied.databases.keys() - settings.databases.keys()
     specs = filter(None, (running.apps.get(name) or applied.services[name].spec for name in sorted(removed)))
     images = {name: image for name, image in settings.retained_images.items() if name not in settings.databases}
@@ -148,12 +148,12 @@ def _check_services(
                 f"{place}.{field}: stack {stack!r} already has a service {name!r}; choose another name{advice}"
             )
         is_known = running.has_service(name) or name in settings.services or name in rendered or is_new
-        if _has_own_services(running, settings) and not is_known:
+        if _has_non_database_services(running, settings) and not is_known:
             known = ", ".join(sorted(running.specs)[:20])
             raise NotFound(f"{place}: stack {stack!r} has no service {name!r}; its services are {known}")
         _check_removals(f"{place}.variables", change.variables, own.variables)
         if change.database is not None and isinstance(clients := change.database.services, tuple):
-            _check_clients(f"{place}.database.services", clients, own, settings, running)
+            _check_database_clients(f"{place}.database.services", clients, own, settings, running)
         if (change.database or own.database) and isinstance(change.replicas, int) and change.replicas > 1:
             raise InvalidRequest(f"{place}.replicas: expected 0 or 1, because two servers would damage the database")
         is_sized = isinstance(change.replicas, int)
@@ -171,7 +171,7 @@ def _check_services(
                 raise NotFound(f"{place}.remove_routes: {name} has no domain {text[:300]!r}")
 
 
-def _has_own_services(running: DesiredObjects, settings: StackSettings) -> bool:
+def _has_non_database_services(running: DesiredObjects, settings: StackSettings) -> bool:
     """Return whether the stack runs any service other than added databases.
 
     A database may be added before the first deploy of the stack's files.
@@ -179,7 +179,7 @@ def _has_own_services(running: DesiredObjects, settings: StackSettings) -> bool:
     return any(spec.name not in settings.databases for spec in running.workloads)
 
 
-def _check_clients(
+def _check_database_clients(
     place: str, clients: Iterable[str], own: ServiceSettings, settings: StackSettings, running: DesiredObjects
 ) -> None:
     """Raise NotFound if a database's client list names an unknown service.
@@ -198,7 +198,7 @@ def _warn_about_short_secrets(settings: StackSettings, names: Collection[str]) -
             yield f"{name} has fewer than {MIN_SECRET_LENGTH} characters, so specs show it; use --service to hide it"
 
 
-def _describe_source(source: StoredSource, body: StackSettingsChange) -> DeploySource:
+def _make_deploy_source(source: StoredSource, body: StackSettingsChange) -> DeploySource:
     """Return the origin of the deployed code (git, template or files), with the names of the changed settings."""
     return DeploySource(
         kind="git" if source.commit else "template" if source.template else "files",

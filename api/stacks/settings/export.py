@@ -9,18 +9,18 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.desired_state import DesiredObjects
 from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.stored.secret_variables import parse_dot_env, select_referenced_variables
-from api.formats.compose.stored.stored_variables import quote_variable, write_variables
+from api.formats.compose.stored.stored_variables import format_env_file, quote_variable
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
-from consensus.model.database_logins import make_url, name_reference, refer_to_password
-from consensus.model.database_variables import FALLBACK_PREFIX, expand_names
+from consensus.model.database_logins import format_password_reference, make_url, name_password_reference
+from consensus.model.database_variables import FALLBACK_PREFIX, expand_variable_references
 from consensus.model.quantity import memory_bytes
 from consensus.model.secret_references import PREFIX
-from consensus.model.spec_patch import apply_patch, name_path
+from consensus.model.spec_patch import apply_patch, format_dotted_path
 from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
 
 _LIMITS = {
@@ -51,21 +51,21 @@ _Dumper.add_representer(str, lambda dumper, text: dumper.represent_scalar("tag:y
 _Dumper.add_representer(_Reset, lambda dumper, _: dumper.represent_scalar("!reset", "null"))
 
 
-def add_settings(files: ComposeFiles, settings: StackSettings, running: DesiredObjects) -> ComposeFiles:
+def export_settings_to_files(files: ComposeFiles, settings: StackSettings, running: DesiredObjects) -> ComposeFiles:
     """Return `files` with the stack variables added to ``.env``, and other settings appended as a YAML document.
 
     Secret values are omitted, and so are the settings of services that are not in `running`.
     """
     from api.stacks.settings.service_export import PROJECT_NAME
 
-    if variables := _select_variables(files, settings):
+    if variables := _select_dot_env_variables(files, settings):
         text = files.variables + "\n" * (files.variables[-1:] not in ("", "\n"))
         environment = {name: value for name, value in files.environment.items() if name not in variables}
         files = replace(files, variables=_write_dot_env(text, variables, settings), environment=environment)
     containers = {each.name: each for spec in running.workloads for _, each in spec.containers}
     known = containers.keys()
     services = {name: each for name, each in settings.services.items() if name in known}
-    clients = {name: settings.get_service(name) for name in sorted(known) if settings.list_connections(name)}
+    clients = {name: settings.get_service(name) for name in sorted(known) if settings.get_database_connections(name)}
     overriding = _map_url_overrides(settings, running)
     services = {name: settings.get_service(name) for name in overriding} | clients | services
     known_variables = settings.file_variables
@@ -80,16 +80,18 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: DesiredO
     document: dict[str, Any] = {"services": {}}
     remarks = ["The settings of the stack. A secret variable has no value here: set it in the shell or in .env."]
     for name, each in services.items():
-        fields, lost = _write_fields(name, each, containers[name])
-        document["services"][name] = _write_service(fields, each, running.apps.get(name), texts)
+        fields, lost = _export_service_fields(name, each, containers[name])
+        document["services"][name] = _export_service_settings(fields, each, running.apps.get(name), texts)
         remarks += [f"{name}: not exported: {', '.join(lost)}."] * bool(lost)
         for mount in (one for one in fields.get("volumes", ()) if one["type"] == "volume"):
             document.setdefault("volumes", {})[mount["source"]] = {}
     for name in clients:
-        _add_connections(document["services"][name], name, settings, running)
+        _add_database_connections(document["services"][name], name, settings, running)
     text += "\n" * (not text.endswith("\n")) + "---\n" + "".join(f"# {line}\n" for line in remarks)
-    written = yaml.dump(_escape(document), Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
-    for password in map(mount_password, settings.databases):
+    written = yaml.dump(
+        _escape_dollar_signs(document), Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30
+    )
+    for password in map(make_password_mount, settings.databases):
         variable = (password.env or "").removeprefix(PREFIX)
         written = written.replace(f"$$({password.env})", f"${{{variable}:-}}")
         text += f"# Set {variable} to the password in the secret {password.name}.\n"
@@ -100,7 +102,7 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: DesiredO
     return replace(files, files={**files.files, last: LocalFile(content=text)})
 
 
-def _select_variables(files: ComposeFiles, settings: StackSettings) -> dict[str, str]:
+def _select_dot_env_variables(files: ComposeFiles, settings: StackSettings) -> dict[str, str]:
     """Return the stack variables, plus the added databases' variables that the files use but do not set."""
     variables, of_databases = settings.file_variables, settings.database_variables
     own = {name: text for name, text in variables.items() if name not in of_databases or name in settings.all_variables}
@@ -119,10 +121,10 @@ def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings
     """
 
     def write(name: str, value: str) -> str:
-        if not any(refer_to_password(database) in value for database in settings.databases):
-            return write_variables({name: value})
+        if not any(format_password_reference(database) in value for database in settings.databases):
+            return format_env_file({name: value})
         quoted = quote_variable(value)
-        for reference in map(name_reference, settings.databases):
+        for reference in map(name_password_reference, settings.databases):
             quoted = quoted.replace(f"\\$({reference})", f"${{{reference.removeprefix(PREFIX)}:-}}")
         return f"{name}={quoted}\n"
 
@@ -141,12 +143,18 @@ def _map_url_overrides(settings: StackSettings, running: DesiredObjects) -> dict
 
 
 def _expand_variables(own: ServiceSettings, more: dict[str, Variable], known: dict[str, str]) -> ServiceSettings:
-    expanded = {name: Variable(expand_names(each.value, known)) for name, each in own.variables.items() if each.expands}
+    expanded = {
+        name: Variable(expand_variable_references(each.value, known))
+        for name, each in own.variables.items()
+        if each.expands
+    }
     return replace(own, variables=more | own.variables | expanded)
 
 
-def _add_connections(service: dict[str, Any], name: str, settings: StackSettings, running: DesiredObjects) -> None:
-    for database, each in settings.list_connections(name).items():
+def _add_database_connections(
+    service: dict[str, Any], name: str, settings: StackSettings, running: DesiredObjects
+) -> None:
+    for database, each in settings.get_database_connections(name).items():
         if database in running.apps:
             service.setdefault("environment", {})[each.variable] = make_url(
                 database, settings.databases[database].engine
@@ -154,18 +162,18 @@ def _add_connections(service: dict[str, Any], name: str, settings: StackSettings
             service.setdefault("depends_on", {})[database] = {"condition": "service_started"}
 
 
-def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
+def _export_service_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
     """Return the compose keys for an added or patched service, and the fields that compose cannot express."""
-    from api.stacks.settings.service_export import write_extending_service, write_spec
+    from api.stacks.settings.service_export import export_extending_service, export_spec_as_service
 
     if settings.extends:
-        return write_extending_service(running, settings.extends)
+        return export_extending_service(running, settings.extends)
     base = settings.spec or type(running)(name=name, image=running.image)
     spec, _ = apply_patch(base, settings.patch)
     named = {each.path[0] for each in settings.patch}
     if not named.isdisjoint(_COMMAND):
         spec = replace(spec, **{field: getattr(running, field) for field in _COMMAND})
-    service, lost = write_spec(spec)
+    service, lost = export_spec_as_service(spec)
     if settings.spec is not None:
         return service, [field for field in lost if settings.database is None or field not in _DATABASE_FIELDS]
     for each in settings.patch:
@@ -173,11 +181,11 @@ def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[d
             service.setdefault("environment", {})[each.path[1]] = _Reset()
         elif each.value is None or each.value == msgspec.to_builtins(getattr(base, each.path[0], None)):
             # An appended document only adds to the files, so it cannot express a reset to the default.
-            lost += [name_path(each.path)] * (each.path != ("image",))
+            lost += [format_dotted_path(each.path)] * (each.path != ("image",))
     return {key: value for key, value in service.items() if key in named or key not in ("image", "restart")}, lost
 
 
-def _write_service(
+def _export_service_settings(
     service: dict[str, Any], settings: ServiceSettings, app: AppSpec | None, texts: str
 ) -> dict[str, Any]:
     amounts: dict[str, Any] = dict(settings.resources)
@@ -200,10 +208,10 @@ def _write_service(
     return service | {key: value for key, value in parts.items() if value}
 
 
-def _escape(value: Any) -> Any:
+def _escape_dollar_signs(value: Any) -> Any:
     """Escape every ``$`` in `value`, recursively, so that Compose does not interpolate it."""
     if isinstance(value, dict):
-        return {key: _escape(each) for key, each in value.items()}
+        return {key: _escape_dollar_signs(each) for key, each in value.items()}
     if isinstance(value, list | tuple):
-        return [*map(_escape, value)]
+        return [*map(_escape_dollar_signs, value)]
     return value.replace("$", "$$") if isinstance(value, str) else value

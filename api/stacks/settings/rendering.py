@@ -15,32 +15,32 @@ import trio
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import name_volume
+from api.deploy_engine.database_specs import name_data_volume
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.expansions import warn_of_kept_urls
 from api.deploy_engine.losses import warn_of_unmounted_volumes
-from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
+from api.deploy_engine.render.manual import keep_manual_changes, keep_running_versions
 from api.deploy_engine.render.stack import Rendered
-from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
-from api.deploy_engine.route_guards import name_route
+from api.deploy_engine.rendering import choose_settings_to_store, finalize_rendered_objects, make_rendering_record
+from api.deploy_engine.route_guards import format_route
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_patch import StackSettingsChange
-from api.deploy_engine.settings_store import load_version
-from api.deploy_engine.substitutions import name_references
-from api.deploy_engine.variable_secrets import find_named_secrets
+from api.deploy_engine.settings_store import load_settings_version
+from api.deploy_engine.substitutions import map_secret_references
+from api.deploy_engine.variable_secrets import find_referenced_secrets
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_stack import StoredStack
 from api.http.errors import InvalidRequest
-from api.specs.secret_values import has_value
+from api.specs.secret_values import secret_has_value
 from api.specs.stored_inputs import limit_to_author_permissions
-from api.stacks.rollbacks import rely_on_mounted_data
+from api.stacks.rollbacks import limit_to_mounted_data_authors
 from api.views.stack import LABEL, find_files_secret
-from consensus.apply.manual_changes import follow_newest, normalize
-from consensus.apply.stack_objects import list_rows
+from consensus.apply.manual_changes import strip_cluster_filled_fields, unpin_versions
+from consensus.apply.stack_objects import list_stack_members
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import format_for_command, short
 from consensus.model.secret_references import PREFIX
-from consensus.model.spec_merge import Path, identify_route, list_differences
+from consensus.model.spec_merge import Path, list_differences, make_route_key
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource
@@ -49,14 +49,14 @@ from consensus.queries.apps.data_uses import FIELDS, list_data_mounts
 from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _DataKey = tuple[str, str]
 """Identifies a secret or a config file as (table, name)."""
 _INLINED_VALUE_REASON = "the services got its value as text, which only a deploy of the files replaces"
 
 
-async def render_change(
+async def render_settings_change(
     call: Call,
     stack: str,
     body: StackSettingsChange,
@@ -73,12 +73,12 @@ async def render_change(
     stored = StoredStack(call, stack, previous.source)
     is_pending = any(each.kind in ("update", "setting") for each in previous.unapplied)
     is_pending = is_pending or _has_undeployed_variables(call, stack, present)
-    follows_secrets = bool(find_named_secrets(call.state, stack, present))
+    follows_secrets = bool(find_referenced_secrets(call.state, stack, present))
     has_contents = bool(body.variables) or is_pending or follows_secrets
     new = await stored.render(changed, has_contents=has_contents)
     old = await stored.describe(present, has_contents=has_contents)
     notes = tuple(note for note in new.objects.notes if note.refused or note not in old.objects.notes)
-    rendered = await complete_render(call, stack, replace(new.objects, notes=notes))
+    rendered = await finalize_rendered_objects(call, stack, replace(new.objects, notes=notes))
     others = [old]
     if body.variables and _has_manual_changes(previous, running):
         # A field that uses a variable counts as set by the request, even if the variable keeps its value or only its
@@ -92,15 +92,15 @@ async def render_change(
     if is_pending:
         outdated = {(table, name) for table in FIELDS for name in new.derived}
     elif follows_secrets:
-        outdated = _list_rotated(call, stack, rendered, new.derived)
+        outdated = _list_outdated_secrets(call, stack, rendered, new.derived)
     if is_pending or outdated or (follows_secrets and previous.source.revealed):
-        stored.rely_on_inputs(call, present)
-    elif body.variables or stored.names_new_databases(changed):
+        stored.limit_to_input_authors(call, present)
+    elif body.variables or stored.uses_new_database_variables(changed):
         limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
     merge = _ManualChangeMerger(call.state, stack, body, previous, running, outdated)
     wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
     unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}
-    rely_on_mounted_data(call, stack, ReplacedObjects(apps=dict(unproven)))
+    limit_to_mounted_data_authors(call, stack, ReplacedObjects(apps=dict(unproven)))
 
     deferred = dict(new.deferred) | await _find_stale_secrets(stored, present, changed)
     source = replace(
@@ -110,15 +110,17 @@ async def render_change(
         f"{name} takes effect at the next deploy: {deferred[name]}" for name in body.variables if name in deferred
     ]
     warnings += warn_of_kept_urls(body, new.settings)
-    if body.variables and not warnings and present.variables != changed.variables and _is_same(old, new):
+    if body.variables and not warnings and present.variables != changed.variables and _renders_same_objects(old, new):
         warnings.append("no service changes; for a variable that the files do not use, name the service with --service")
     warnings += [
         *merge.warnings,
         *_warn_about_disconnections(stack, old.settings, new.settings, new.objects.specs),
         *warn_of_unmounted_volumes(call.state, stack, old.objects.specs, new.objects.specs),
     ]
-    rendering = describe_render(source, new, rendered, Rendering())
-    return replace(wanted, settings=choose_hidden(call.state, changed, rendered), rendering=rendering), warnings
+    rendering = make_rendering_record(source, new, rendered, Rendering())
+    return replace(
+        wanted, settings=choose_settings_to_store(call.state, changed, rendered), rendering=rendering
+    ), warnings
 
 
 def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -> bool:
@@ -126,17 +128,17 @@ def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -
     current = find_current_deploy(call.state, stack) or find_newest_deploy(call.state, stack)
     if current is None or current.objects.settings_version == find_settings_version(call.state, stack):
         return False
-    deployed = load_version(call, stack, current.objects.settings_version)
+    deployed = load_settings_version(call, stack, current.objects.settings_version)
     return deployed is not None and deployed.all_variables != settings.all_variables
 
 
-def _list_rotated(call: Call, stack: str, rendered: DesiredObjects, derived: Collection[str]) -> set[_DataKey]:
+def _list_outdated_secrets(call: Call, stack: str, rendered: DesiredObjects, derived: Collection[str]) -> set[_DataKey]:
     """Return the `derived` secrets that are out of date because a secret that a variable refers to was rotated."""
     return {
         ("secrets", name)
         for name, each in rendered.secrets.items()
         if name in derived and each.encoding == "text" and (row := find_secret(call.state, stack, name)) is not None
-        if not has_value(call, row, (each.content or "").encode())
+        if not secret_has_value(call, row, (each.content or "").encode())
     }
 
 
@@ -146,7 +148,7 @@ def _add_manual_services_to_source(
     """Return `previous` with the manually created apps and jobs that the change targets added to its source."""
     named = body.services.keys() - settings.added_services - {*previous.apps, *previous.jobs, *previous.obsolete}
     own = running.select(named)
-    apps, jobs = ({name: follow_newest(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs))
+    apps, jobs = ({name: unpin_versions(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs))
     source: StoredSource = replace(previous.source, apps=apps | previous.source.apps, jobs=jobs | previous.source.jobs)
     return replace(previous, source=source, apps=previous.apps | apps, jobs=previous.jobs | jobs)
 
@@ -154,10 +156,14 @@ def _add_manual_services_to_source(
 def _has_manual_changes(previous: Rendering, running: DesiredObjects) -> bool:
     live = running.specs
     applied = (previous.apps | previous.jobs).items()
-    return any(any(list_differences(normalize(spec), normalize(live[name]))) for name, spec in applied if name in live)
+    return any(
+        any(list_differences(strip_cluster_filled_fields(spec), strip_cluster_filled_fields(live[name])))
+        for name, spec in applied
+        if name in live
+    )
 
 
-def _is_same(old: Rendered, new: Rendered) -> bool:
+def _renders_same_objects(old: Rendered, new: Rendered) -> bool:
     return all(
         getattr(old.objects, name) == getattr(new.objects, name) for name in ("apps", "jobs", "secrets", "configs")
     )
@@ -165,7 +171,7 @@ def _is_same(old: Rendered, new: Rendered) -> bool:
 
 async def _find_stale_secrets(stored: StoredStack, present: StackSettings, changed: StackSettings) -> dict[str, str]:
     """Return the changed secret variables that cannot be updated everywhere they are used, each with the reason."""
-    before, after = (name_references(each.secret_variables) for each in (present, changed))
+    before, after = (map_secret_references(each.secret_variables) for each in (present, changed))
     names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
     readings = await stored.read_with_old_and_new_variables(changed) if names else None
     in_builds, shown = ((), stored.source.revealed) if readings is None else (readings.in_builds, readings.interpreted)
@@ -205,29 +211,31 @@ class _ManualChangeMerger:
         specs = {}
         for name, spec in rendered.specs.items():
             named = {
-                path for each in others for path in _compare(each.objects.specs.get(name), new.objects.specs[name])
+                path
+                for each in others
+                for path in _list_differing_paths(each.objects.specs.get(name), new.objects.specs[name])
             }
-            if (merged := self._merge(name, spec, named)) is not None:
+            if (merged := self._merge_service(name, spec, named)) is not None:
                 specs[name] = merged
         renewed = self._list_data_to_write(rendered, new, next(iter(others)), specs)
         for name in specs.keys() & self._running.keys() - self.unapplied:
-            specs[name] = keep_versions(specs[name], self._running[name], renewed)
+            specs[name] = keep_running_versions(specs[name], self._running[name], renewed)
         newest = find_newest_deploy(self._state, self._stack)
         # After an unfinished or failed deploy, include all services, so that success means the whole stack is serving.
         is_proven = newest is None or newest.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
         # The deploy also dismisses the failed rollouts of services that already have the desired spec.
-        failed = {short(app.name) for app in list_rows(self._state, "apps", self._stack) if app.failed_rollout}
+        failed = {short(app.name) for app in list_stack_members(self._state, "apps", self._stack) if app.failed_rollout}
         chosen = {
             name: spec
             for name, spec in specs.items()
             if not is_proven
             or name in failed
             or spec != self._running.get(name)
-            or not renewed.isdisjoint(_list_data(spec))
+            or not renewed.isdisjoint(_list_secrets_and_configs(spec))
         }
         dropped = {*self._applied, *self._previous.obsolete} - rendered.specs.keys()
         spared = {(kind, name) for kind in ("app", "job") for name in self._running.keys() - dropped - chosen.keys()}
-        policies = list_labelled(self._state, "network_policies", self._stack, LABEL, self._stack)
+        policies = list_rows_by_label(self._state, "network_policies", self._stack, LABEL, self._stack)
         mounted = {mount.name for spec in chosen.values() for mount in spec.all_volumes}
         return replace(
             rendered,
@@ -242,7 +250,7 @@ class _ManualChangeMerger:
             pins=True,
         )
 
-    def _merge(self, name: str, spec: Any, named: set[Path]) -> Any:
+    def _merge_service(self, name: str, spec: Any, named: set[Path]) -> Any:
         """Return a service's spec with its manual changes reapplied, or None if a user has deleted the service."""
         live, applied, change = self._running.get(name), self._applied.get(name), self._body.services.get(name)
         if (change is not None and change.spec is not UNSET) or applied is None:
@@ -260,9 +268,9 @@ class _ManualChangeMerger:
         if change is None or not isinstance(merged, AppSpec):
             return merged
         self.warnings += [
-            f"{name_route(route)} is not only a setting: if the stack's files have it, the next deploy serves it again,"
+            f"{format_route(route)} is not only a setting: if the stack's files have it, the next deploy serves it again,"
             f" with only their guards. To prevent that, run `hivemind set {name} -n {self._stack} --remove"
-            f" routes.{identify_route(route)}`"
+            f" routes.{make_route_key(route)}`"
             for route in filter(change.removes, merged.routes)
         ]
         return replace(merged, routes=[route for route in merged.routes if not change.removes(route)])
@@ -272,7 +280,7 @@ class _ManualChangeMerger:
         prefixes: dict[str, Path] = {side.name: ("sidecars", side.name) for side in spec.sidecars} | {spec.name: ()}
         for service, change in self._body.services.items():
             # Each domain and path belongs to only one service.
-            yield from (("routes", identify_route(route)) for route in change.routes)
+            yield from (("routes", make_route_key(route)) for route in change.routes)
             if (prefix := prefixes.get(service)) is not None:
                 yield from ((*prefix, *path) for path in change.list_paths())
 
@@ -286,7 +294,8 @@ class _ManualChangeMerger:
         gained = {
             data
             for name, spec in specs.items()
-            for data in _list_data(spec) - (_list_data(self._running[name]) if name in self._running else set())
+            for data in _list_secrets_and_configs(spec)
+            - (_list_secrets_and_configs(self._running[name]) if name in self._running else set())
         }
         due = gained.union(self._outdated)
         return {
@@ -297,11 +306,15 @@ class _ManualChangeMerger:
         }
 
 
-def _compare(old: Any, new: Any) -> Iterator[Path]:
-    return iter(()) if old is None else list_differences(normalize(old), normalize(new))
+def _list_differing_paths(old: Any, new: Any) -> Iterator[Path]:
+    return (
+        iter(())
+        if old is None
+        else list_differences(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new))
+    )
 
 
-def _list_data(spec: Any) -> set[_DataKey]:
+def _list_secrets_and_configs(spec: Any) -> set[_DataKey]:
     return {(table, mount.name) for table in FIELDS for mount in list_data_mounts(spec, table)}
 
 
@@ -309,11 +322,11 @@ def _warn_about_disconnections(
     stack: str, old: StackSettings, new: StackSettings, names: Collection[str]
 ) -> Iterator[str]:
     for name in sorted(names):
-        for database, each in old.list_connections(name).items():
-            if database not in new.list_connections(name):
+        for database, each in old.get_database_connections(name).items():
+            if database not in new.get_database_connections(name):
                 yield f"{name} no longer gets the URL of {database} as {each.variable}"
     for name in sorted(old.databases.keys() - new.databases.keys()):
-        volume = name_volume(name)
+        volume = name_data_volume(name)
         yield (
             f"volume {volume} keeps the data of {name}, and adding the database again finds it;"
             f" `hivemind volume delete {format_for_command(volume, stack)}` deletes it"

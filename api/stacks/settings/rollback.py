@@ -11,37 +11,37 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.added_databases import keep_database_images
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
-from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
+from api.deploy_engine.render.manual import keep_manual_changes, keep_running_versions
 from api.deploy_engine.render.settings import map_generated_secrets
-from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
+from api.deploy_engine.rendering import choose_settings_to_store, finalize_rendered_objects, make_rendering_record
 from api.deploy_engine.rollback_settings import (
-    choose_settings,
     list_changed_settings,
     list_changed_variables,
     list_volume_mounts,
+    merge_rollback_settings,
 )
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import (
     find_git_config,
-    load_deployed,
-    load_first,
+    limit_to_settings_author,
+    load_initial_settings,
+    load_own_settings,
     load_settings,
-    load_version,
+    load_settings_version,
     plan_settings,
-    rely_on_settings,
 )
-from api.deploy_engine.substitutions import mount_variable
+from api.deploy_engine.substitutions import make_variable_mount
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.stored.import_0_7 import import_target
-from api.formats.compose.stored.renderings import describe_running, load_rendering
+from api.formats.compose.stored.import_0_7 import import_legacy_rollback_target
+from api.formats.compose.stored.renderings import collect_deployed_objects, load_rendering
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_stack import StoredStack
-from api.specs.secret_values import has_value
+from api.specs.secret_values import secret_has_value
 from api.views.stack import find_files_secret
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
-from consensus.model.spec_merge import apply_changes, identify_route
+from consensus.model.spec_merge import apply_changes, make_route_key
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
@@ -80,19 +80,19 @@ async def restore_settings(
     """Compute the objects and settings that a user-requested rollback restores. Raises ApiError.
 
     The result has the stack definition, settings and manual changes recorded in `objects`, except for the current
-    settings that `choose_settings` keeps. `row` is the deploy to roll back to, if known.
+    settings that `merge_rollback_settings` keeps. `row` is the deploy to roll back to, if known.
     """
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
     if (earlier := await _load_target_settings(call, stack, objects)) is None:
         return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
-    today = keep_database_images(call.state, stack, load_deployed(call, stack))
-    rely_on_settings(call, stack, earlier, objects.settings_version)
-    rely_on_settings(call, stack, today)
-    target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
-    settings, kept = choose_settings(earlier, today, target.source, restores_added=restores_added)
+    today = keep_database_images(call.state, stack, load_own_settings(call, stack))
+    limit_to_settings_author(call, stack, earlier, objects.settings_version)
+    limit_to_settings_author(call, stack, today)
+    target = objects.rendering or await import_legacy_rollback_target(call.copy_for_next_command(), stack, objects, row)
+    settings, kept = merge_rollback_settings(earlier, today, target.source, restores_added=restores_added)
     previous = await load_rendering(call, stack)
-    stored = StoredStack(call.follow_up(), stack, target.source, objects.files_version)
+    stored = StoredStack(call.copy_for_next_command(), stack, target.source, objects.files_version)
     rendered = await stored.describe(settings)
     base = (await stored.describe(earlier)).objects
     if rendered.deferred:
@@ -102,30 +102,30 @@ async def restore_settings(
     is_unadmitted = stored.is_outdated(earlier) and any(
         list_changed_fields(applied.get(name, spec), spec) for name, spec in own.items()
     )
-    if is_unadmitted or stored.names_new_databases(settings):
-        stored.rely_on_inputs(call, earlier, objects.settings_version)
-    specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
+    if is_unadmitted or stored.uses_new_database_variables(settings):
+        stored.limit_to_input_authors(call, earlier, objects.settings_version)
+    specs = await finalize_rendered_objects(call, stack, replace(rendered.objects, notes=()))
     # A worker that the rollback keeps cannot go on running the current code if the earlier version lacks the service
     # that the worker extends.
     skipped = kept.intersection(specs.specs) | (earlier.added_services - settings.added_services)
     objects = await trio.to_thread.run_sync(
-        _merge_target, call.state, stack, objects, (target, previous), specs, skipped
+        _merge_rollback_target, call.state, stack, objects, (target, previous), specs, skipped
     )
     # An added service that no deploy has created yet stays unapplied.
     absent = sorted(kept.intersection(specs.specs).difference(previous.apps, previous.jobs))
     pending = Rendering(unapplied=tuple(Unapplied(kind="setting", service=name, name="spec") for name in absent))
-    rendering = describe_render(target.source, rendered, specs.select(specs.specs.keys() - absent), pending)
+    rendering = make_rendering_record(target.source, rendered, specs.select(specs.specs.keys() - absent), pending)
     objects = replace(objects, rendering=rendering)
-    settings = choose_hidden(call.state, settings, specs)
+    settings = choose_settings_to_store(call.state, settings, specs)
     changed = ", ".join(list_changed_variables(today, settings))
     sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
     warnings += map(str, rendered.unused)
-    operations, secrets = plan_settings(call, stack, settings), _restore_values(call, stack, objects, settings)
+    operations, secrets = plan_settings(call, stack, settings), _list_secrets_to_reset(call, stack, objects, settings)
     return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept)
 
 
-async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
+async def restore_exact_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
     """Plan to restore exactly the settings of `objects`, which therefore need no rendering. Raises ApiError."""
     state, version = call.state, objects.settings_version
     if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
@@ -135,10 +135,10 @@ async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects)
     failed = find_newest_deploy(state, stack)
     if state.feature_level < STORED_SOURCES and not (failed and failed.source.settings):
         # A failed deploy of files has changed no variable.
-        today = load_deployed(call, stack)
+        today = load_own_settings(call, stack)
         earlier = replace(earlier, variables=today.variables, variables_secret=today.variables_secret)
-    secrets = _restore_values(call, stack, objects, earlier)
-    return RestoredSettings(objects, _plan_version(call, stack, earlier, version), secrets=secrets)
+    secrets = _list_secrets_to_reset(call, stack, objects, earlier)
+    return RestoredSettings(objects, _plan_settings_version_write(call, stack, earlier, version), secrets=secrets)
 
 
 async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
@@ -150,16 +150,18 @@ async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: S
     stack, version = failed.stack, failed.previous_settings
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
-    settings, operations = load_deployed(call, stack), {}
+    settings, operations = load_own_settings(call, stack), {}
     if version is not None:
-        before, after = (load_version(call, stack, each) for each in (version, failed.objects.settings_version))
+        before, after = (
+            load_settings_version(call, stack, each) for each in (version, failed.objects.settings_version)
+        )
         if before is None or after is None:
             return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
         # A git-deployed stack's variables can change without a deploy. Keep such later changes.
         fields = apply_changes(asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict)
         is_newest = failed.objects.settings_version == find_settings_version(call.state, stack)
         settings = StackSettings(**fields)
-        operations = _plan_version(call, stack, settings, version if is_newest else 0)
+        operations = _plan_settings_version_write(call, stack, settings, version if is_newest else 0)
     earlier = await _load_target_settings(call, stack, objects)
     kept = [Unapplied(kind="setting")] if earlier is None else list(list_changed_settings(earlier, settings))
     if objects.rendering is not None:
@@ -167,10 +169,12 @@ async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: S
         objects = replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
     names = ", ".join(f"{each.name} of {each.service}" if each.service else each.name for each in kept if each.name)
     warnings = [f"these settings are kept, and take effect with the next deploy: {names}"] * bool(names)
-    return RestoredSettings(objects, operations, warnings, secrets=_restore_values(call, stack, objects, earlier))
+    return RestoredSettings(
+        objects, operations, warnings, secrets=_list_secrets_to_reset(call, stack, objects, earlier)
+    )
 
 
-def _restore_values(
+def _list_secrets_to_reset(
     call: Call, stack: str, objects: ReplacedObjects, earlier: StackSettings | None
 ) -> dict[str, ComposeContent]:
     """Return the generated secrets that must be reset to their values in the `earlier` settings.
@@ -179,13 +183,13 @@ def _restore_values(
     """
     if earlier is None or call.state.feature_level < STORED_SOURCES:
         return {}
-    frozen = {mount_variable(name).name for name in objects.rendering.source.frozen} if objects.rendering else ()
-    today = map_generated_secrets(load_deployed(call, stack))
+    frozen = {make_variable_mount(name).name for name in objects.rendering.source.frozen} if objects.rendering else ()
+    today = map_generated_secrets(load_own_settings(call, stack))
     return {
         name: ComposeContent(content=value)
         for name, value in map_generated_secrets(earlier).items()
         if value != today.get(name) and name not in frozen
-        if (row := find_secret(call.state, stack, name)) is not None and not has_value(call, row, value.encode())
+        if (row := find_secret(call.state, stack, name)) is not None and not secret_has_value(call, row, value.encode())
     }
 
 
@@ -194,7 +198,7 @@ def _has_settings(state: State, stack: str) -> bool:
     return has_store and state.feature_level >= STACK_SETTINGS and stack not in state.previews
 
 
-def _plan_version(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
+def _plan_settings_version_write(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
     """Return the operations that store the settings of `version` again, with the permissions of its author."""
     row = find_secret(call.state, stack, SETTINGS_SECRET)
     return plan_settings(
@@ -213,8 +217,8 @@ async def _load_target_settings(call: Call, stack: str, objects: ReplacedObjects
     if call.state.feature_level < STACK_SETTINGS:
         return None
     if objects.settings_version or objects.rendering is not None:
-        return load_version(call, stack, objects.settings_version)
-    return await _reconstruct_initial_settings(call, stack, load_deployed(call, stack), objects)
+        return load_settings_version(call, stack, objects.settings_version)
+    return await _reconstruct_initial_settings(call, stack, load_own_settings(call, stack), objects)
 
 
 async def _reconstruct_initial_settings(
@@ -228,11 +232,11 @@ async def _reconstruct_initial_settings(
     if find_git_config(call.state, stack) and files_row is not None and objects.files_version in files_row.versions:
         files = await load_files(call, stack, objects.files_version)
         variables = {name: files.environment.get(name, text) if files else text for name, text in variables.items()}
-    first = load_first(call, stack)
+    first = load_initial_settings(call, stack)
     return replace(first, variables=first.variables | {name: Variable(text) for name, text in variables.items()})
 
 
-def _merge_target(
+def _merge_rollback_target(
     state: State,
     stack: str,
     objects: ReplacedObjects,
@@ -247,8 +251,8 @@ def _merge_target(
     `objects` are ignored, because the rollback neither adds nor removes them.
     """
     assert rendered.settings is not None
-    running, services = describe_running(state, stack), rendered.settings.services.items()
-    routes = {("routes", identify_route(route)) for _, each in services for route in each.routes}
+    running, services = collect_deployed_objects(state, stack), rendered.settings.services.items()
+    routes = {("routes", make_route_key(route)) for _, each in services for route in each.routes}
     volumes = {name: {one.path for one in list_volume_mounts(each)} for name, each in services}
 
     def merge(field: str) -> dict[str, Any]:
@@ -258,7 +262,7 @@ def _merge_target(
             applied = getattr(renderings[name not in specs], field).get(name)
             if live is not None and applied is not None:
                 merged = keep_manual_changes(spec, applied, live, routes.union(volumes.get(name, ())))
-                merged = keep_versions(merged, live)
+                merged = keep_running_versions(merged, live)
                 specs |= {name: merged} if name in specs or merged != live else {}
         return specs
 

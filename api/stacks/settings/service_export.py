@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER_LABELS
 from api.formats.compose.extensions.routes import EXTENSION, SCHEDULE_FIELDS
-from api.specs.image_pins import unpin
+from api.specs.image_pins import strip_image_digests
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.job import JobSpec
 from consensus.model.quantity import duration_s
 from consensus.model.secret_references import PREFIX
 from consensus.model.side_container import SideContainer
-from runtime.tasks.container_spec import command_line
+from runtime.tasks.container_spec import resolve_command_and_args
 
 PROJECT_NAME = "${COMPOSE_PROJECT_NAME}"
 _SAME_KEYS = (
@@ -30,21 +30,23 @@ _TRANSLATED = (
 )  # fmt: skip
 
 
-def write_spec(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any], list[str]]:
+def export_spec_as_service(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any], list[str]]:
     """Return a spec as a compose service, and the names of the fields that compose cannot express.
 
     The service omits resource limits, replicas and routes.
     """
     given = msgspec.to_builtins(spec)
-    entrypoint, command = command_line(spec.task_spec if isinstance(spec, JobSpec) else spec)
+    entrypoint, command = resolve_command_and_args(spec.task_spec if isinstance(spec, JobSpec) else spec)
     ports = spec.ports if isinstance(spec, AppSpec) else ()
     service = {key: given.get(key) for key in _SAME_KEYS} | {
         "entrypoint": entrypoint,
         "command": command,
         "environment": dict(spec.env),
         "restart": spec.restart.policy if isinstance(spec, AppSpec) else None,
-        "stop_grace_period": _write_duration(given["stop_grace_period"]) if "stop_grace_period" in given else None,
-        "healthcheck": None if isinstance(spec, JobSpec) else _write_healthcheck(spec.health_check),
+        "stop_grace_period": _format_compose_duration(given["stop_grace_period"])
+        if "stop_grace_period" in given
+        else None,
+        "healthcheck": None if isinstance(spec, JobSpec) else _export_healthcheck(spec.health_check),
         "ports": [
             {"target": each.container_port, "published": str(each.host_port), "protocol": each.protocol}
             | ({"host_ip": each.host_address} if each.host_address else {})
@@ -69,14 +71,16 @@ def write_spec(spec: AppSpec | JobSpec | SideContainer) -> tuple[dict[str, Any],
     return {key: value for key, value in service.items() if value}, sorted(given.keys() - written)
 
 
-def write_extending_service(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any], list[str]]:
+def export_extending_service(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[str, Any], list[str]]:
     """Export a worker or cron job that extends the service `parent` as a complete compose service.
 
     It is written in full because compose's `extends` cannot refer to an earlier YAML document.
     """
     labels = {key: text for key, text in spec.labels.items() if key not in OWNER_LABELS}
     files = [each for each in spec.secrets if not each.env]
-    service, lost = write_spec(replace(unpin(spec), labels=labels, secrets=files, depends_on=[]))
+    service, lost = export_spec_as_service(
+        replace(strip_image_digests(spec), labels=labels, secrets=files, depends_on=[])
+    )
     secret = (each.env for each in spec.secrets if each.env and not each.env.startswith(PREFIX))
     service["environment"] = {**service.get("environment", {}), **dict.fromkeys(secret)}
     service["depends_on"] = {
@@ -93,7 +97,7 @@ def write_extending_service(spec: AppSpec | JobSpec, parent: str) -> tuple[dict[
     return {key: value for key, value in service.items() if value}, lost
 
 
-def _write_healthcheck(check: HealthCheck | None) -> dict[str, Any] | None:
+def _export_healthcheck(check: HealthCheck | None) -> dict[str, Any] | None:
     """Return a compose `healthcheck`, or None if there is no check or it does not run a command."""
     if check is None or not (check.disable or check.command):
         return None
@@ -101,9 +105,11 @@ def _write_healthcheck(check: HealthCheck | None) -> dict[str, Any] | None:
         return {"disable": True}
     given = msgspec.to_builtins(check)
     test = ["CMD-SHELL", check.command] if isinstance(check.command, str) else ["CMD", *(check.command or ())]
-    times = {key: _write_duration(given[key]) for key in ("interval", "timeout", "start_period") if key in given}
+    times = {
+        key: _format_compose_duration(given[key]) for key in ("interval", "timeout", "start_period") if key in given
+    }
     return {"test": test, **times, **({"retries": check.retries} if "retries" in given else {})}
 
 
-def _write_duration(duration: Any) -> str:
+def _format_compose_duration(duration: Any) -> str:
     return f"{round(duration_s(duration) * 1000)}ms"

@@ -10,26 +10,26 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import mount_password, name_volume
+from api.deploy_engine.database_specs import make_password_mount, name_data_volume
 from api.deploy_engine.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
-from api.formats.compose.stored.renderings import describe_running, render_running
+from api.formats.compose.stored.renderings import collect_deployed_objects, load_settings_and_rendering
 from api.formats.compose.stored.secret_variables import parse_dot_env
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
-from consensus.model.database_variables import FALLBACK_PREFIX, list_names
+from consensus.model.database_variables import FALLBACK_PREFIX, list_referenced_variables
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, REFERENCE
 from consensus.model.side_container import SideContainer
-from consensus.model.spec_patch import name_path
+from consensus.model.spec_patch import format_dotted_path
 from consensus.model.stack_build import StackBuild
 from consensus.model.stack_settings import Amount, Engine, FileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 
 Source = Literal["setting", "files", "template", "secret", "manual", "database", "extends"]
 
@@ -138,13 +138,13 @@ class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
 
 async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
     """Return the API view of a stack's settings. Raises ApiError."""
-    (settings, rendering), files = await render_running(call, stack), await load_files(call, stack)
+    (settings, rendering), files = await load_settings_and_rendering(call, stack), await load_files(call, stack)
     state, deployed = call.state, rendering.apps
     hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= MIN_SECRET_LENGTH}
-    origin: Source = "files" if find_row(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
+    origin: Source = "files" if find_row_by_name(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
 
     def describe() -> StackSettingsAnswer:
-        running = describe_running(state, stack)
+        running = collect_deployed_objects(state, stack)
         variables = _describe_stack_variables(settings, files, origin, hidden)
         return StackSettingsAnswer(
             name=stack,
@@ -164,7 +164,7 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     spec=msgspec.to_builtins(each.spec),
                     unused=not running.has_service(name),
                     extends=each.extends or None,
-                    fields=[StackFieldSetting(name_path(one.path), one.value) for one in each.patch],
+                    fields=[StackFieldSetting(format_dotted_path(one.path), one.value) for one in each.patch],
                 )
                 for name, each in sorted(settings.services.items())
             ],
@@ -174,10 +174,10 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     engine=each.engine,
                     variable=each.variable,
                     services=sorted(
-                        one.name for one in running.workloads if name in settings.list_connections(one.name)
+                        one.name for one in running.workloads if name in settings.get_database_connections(one.name)
                     ),
-                    volume=name_volume(name),
-                    password_secret=mount_password(name).name,
+                    volume=name_data_volume(name),
+                    password_secret=make_password_mount(name).name,
                 )
                 for name, each in settings.databases.items()
             ],
@@ -207,14 +207,20 @@ def _describe_stack_variables(
     for name in settings.shared_variables:
         found[name] = StackVariable(name=name, value=None, secret=True, source="secret")
     scopes = (settings.variables, *(each.variables for each in settings.services.values()))
-    named = {name for scope in scopes for each in scope.values() if each.expands for name in list_names(each.value)}
+    named = {
+        name
+        for scope in scopes
+        for each in scope.values()
+        if each.expands
+        for name in list_referenced_variables(each.value)
+    }
     for name, each in settings.variables.items():
         is_unused = used is not None and name not in used and name not in named and not each.overrides_database
-        found[name] = _describe_setting(name, None, each, overrides=name in given, unused=is_unused)
+        found[name] = _describe_variable_setting(name, None, each, overrides=name in given, unused=is_unused)
     return found
 
 
-def _describe_setting(
+def _describe_variable_setting(
     name: str, service: str | None, each: Variable, *, overrides: bool, unused: bool
 ) -> StackVariable:
     return StackVariable(
@@ -245,7 +251,7 @@ def _describe_service_variables(
         urls = {each.variable: each for each in hidden.connections.values()}
         replaced = {*hidden.env, *(each.env for each in (*hidden.secrets, *hidden.configs))}
         found = {
-            name: _describe_setting(name, service, each, overrides=name in replaced, unused=container is None)
+            name: _describe_variable_setting(name, service, each, overrides=name in replaced, unused=container is None)
             for name, each in own.variables.items()
         }
         for mount in (*container.secrets, *container.configs) if container else ():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.log.features import MEASURED_STATES
-from consensus.model.app import find_entry_index
+from consensus.model.app import revision_to_log_index
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ComingPorts
@@ -43,7 +43,7 @@ def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
     if not spec.ports or (spec.health_check is not None and spec.health_check.disable):
         return None
     upgrade = state.upgrades.get(str(MEASURED_STATES))
-    holds_traffic = upgrade is None or find_entry_index(task.revision) > upgrade.index
+    holds_traffic = upgrade is None or revision_to_log_index(task.revision) > upgrade.index
     checkpoint = state.last_deploys.get(spec.namespace)
     coming = _NONE if checkpoint is None else checkpoint.coming_ports.get(short(task.app), _NONE)
     if routed := spec.routed_ports.union(coming.routed):
@@ -53,7 +53,7 @@ def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
     return AwaitedPorts(replica=task.name, tcp=tcp, udp=udp, holds_traffic=holds_traffic) if tcp else None
 
 
-def moves_route(before: AppSpec, after: AppSpec) -> bool:
+def routes_to_new_port(before: AppSpec, after: AppSpec) -> bool:
     """Return whether an update points an existing route at a port that no route used before."""
     untried = after.routed_ports - before.routed_ports
-    return any(route.key in before.route_keys and after.port_of(route) in untried for route in after.routes)
+    return any(route.key in before.route_keys and after.find_route_port(route) in untried for route in after.routes)

@@ -13,10 +13,10 @@ from consensus.model.domain_settings import DomainSettings
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.observability_settings import LoggingSettings, TracingSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.stack_deploys import list_retained_objects, list_retained_specs
 from consensus.store import lookups
 from consensus.store.names import find_key
@@ -34,7 +34,7 @@ def list_data_mounts(spec: WorkloadSpec, table: str) -> Iterator[DataMount]:
         yield from getattr(container, FIELDS[table])
 
 
-def list_route_logins(spec: WorkloadSpec) -> Iterator[str]:
+def list_basic_auth_secrets(spec: WorkloadSpec) -> Iterator[str]:
     """Yield the names of the secrets that hold the basic auth credentials of the spec's routes.
 
     These secrets are not mounted in any container, and their newest version is always used.
@@ -44,7 +44,7 @@ def list_route_logins(spec: WorkloadSpec) -> Iterator[str]:
             yield route.basic_auth
 
 
-def is_used_by(spec: WorkloadSpec) -> bool:
+def uses_secrets_or_configs(spec: WorkloadSpec) -> bool:
     """Return whether the spec uses any secret or config file."""
     if spec.secrets or spec.configs:
         return True
@@ -53,21 +53,21 @@ def is_used_by(spec: WorkloadSpec) -> bool:
 
 def map_data_mounts(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
     """Return `spec` with each secret and config mount of its containers replaced by `change(table, mount)`."""
-    return _map_containers(spec, lambda table, mount, _: change(table, mount))
+    return _map_mounts_with_paths(spec, lambda table, mount, _: change(table, mount))
 
 
-Renamed = Callable[[str, str, str], str]
+RenameCallback = Callable[[str, str, str], str]
 """A callback that takes (table, name, field path) and returns the replacement name."""
 
 
-def rename_data(spec: W, change: Renamed) -> W:
+def rename_secrets_and_configs(spec: W, change: RenameCallback) -> W:
     """Return `spec` with the secrets and config files of its containers renamed by `change`."""
-    return _map_containers(
+    return _map_mounts_with_paths(
         spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name"))
     )
 
 
-def _map_containers(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
+def _map_mounts_with_paths(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
     def container(of: C, path: str) -> C:
         changes = {
             field: [change(table, mount, f"{path}{field}[{i}]") for i, mount in enumerate(getattr(of, field))]
@@ -76,7 +76,7 @@ def _map_containers(spec: W, change: Callable[[str, DataMount, str], DataMount])
         }
         return replace(of, **changes) if changes else of
 
-    if not is_used_by(spec):
+    if not uses_secrets_or_configs(spec):
         return spec
     spec = container(spec, "")
     sides = {
@@ -87,7 +87,7 @@ def _map_containers(spec: W, change: Callable[[str, DataMount, str], DataMount])
     return replace(spec, **sides) if sides else spec
 
 
-def _uses(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpec, DataMount]]:
+def _iter_referring_mounts(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpec, DataMount]]:
     for owner, revision in state.find(lookups.SPECS_BY_DATA, (table, key)):
         spec = state.specs[owner, revision]
         for mount in list_data_mounts(spec, table):
@@ -97,8 +97,8 @@ def _uses(state: State, table: str, key: str) -> Iterator[tuple[str, int, AppSpe
 
 def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
     """Return the versions that stored specs use, including those that an app or a stack can be rolled back to."""
-    used = {mount.used_version for *_, mount in _uses(state, table, key)}
-    stack, name = map_namespaces(state, table)(key) or "", short(key)
+    used = {mount.used_version for *_, mount in _iter_referring_mounts(state, table, key)}
+    stack, name = make_namespace_lookup(state, table)(key) or "", short(key)
     for spec in list_retained_specs(state, stack):
         used.update(mount.used_version for mount in list_data_mounts(spec, table) if mount.name == name)
     if (table, name) == ("secrets", STACK_LABEL):
@@ -114,34 +114,34 @@ def list_users(state: State, table: str, key: str) -> list[str]:
     A revision that is kept only as a rollback target does not count.
     """
     uses = state.find(lookups.SPECS_BY_DATA, (table, key))
-    return sorted({owner for owner, revision in uses if _is_live(state, owner, revision)})
+    return sorted({owner for owner, revision in uses if _is_revision_in_use(state, owner, revision)})
 
 
-def list_other_users(state: State, secret: str) -> list[str]:
+def list_other_secret_consumers(state: State, secret: str) -> list[str]:
     """Return the objects other than apps and jobs that use a secret, such as ``pipeline web``."""
-    home = map_namespaces(state, "secrets")
+    home = make_namespace_lookup(state, "secrets")
     namespace = home(secret) or DEFAULT
     pipelines = [
         f"pipeline {short(name)}"
         for name in state.find(lookups.PIPELINES_BY_SECRET, (namespace, short(secret)))
         if any(find_key(home, namespace, each) == secret for each in state.pipelines[name].spec.secrets.values())
     ]
-    return [*pipelines, *map_cluster_users(state, secret)]
+    return [*pipelines, *map_cluster_secret_consumers(state, secret)]
 
 
-def map_cluster_users(state: State, secret: str) -> dict[str, str]:
+def map_cluster_secret_consumers(state: State, secret: str) -> dict[str, str]:
     """Return the cluster-wide objects that use a secret, each mapped to its resource type for permission checks."""
     references = _list_cluster_references(state)
     return {user: resource for user, resource, name in references if name and resolve_secret(state, name) == secret}
 
 
-def list_cluster_readers(state: State, table: str, namespace: str, name: str) -> list[tuple[str, str]]:
+def list_cluster_referrers(state: State, table: str, namespace: str, name: str) -> list[tuple[str, str]]:
     """Return (object, resource type) for each cluster-wide object that refers to a secret or config file.
 
-    Unlike `map_cluster_users`, this also works if the row does not exist, and includes references that do not block its
-    deletion.
+    Unlike `map_cluster_secret_consumers`, this also works if the row does not exist, and includes references that do
+    not block its deletion.
     """
-    domains = section_of(state.settings, DomainSettings)
+    domains = read_settings_section(state.settings, DomainSettings)
     fields = ("acme_secret", "dns_secret", "dns_provider_secret") if table == "secrets" else ("acme_ca",)
     references = [(f"the setting domains.{field}", "cluster", getattr(domains, field)) for field in fields]
     if table == "secrets":
@@ -158,8 +158,8 @@ def _list_cluster_references(state: State) -> list[tuple[str, str, str]]:
         *((f"alert receiver {name}", "alert-receivers", row.secret) for name, row in state.alert_receivers.items()),
         *((f"cloud provider {name}", "cloud-providers", row.secret) for name, row in state.cloud_providers.items()),
         *((f"login provider {name}", "login-providers", row.secret) for name, row in state.login_providers.items()),
-        ("the export of traces", "cluster", section_of(state.settings, TracingSettings).secret),
-        ("the export of logs", "cluster", section_of(state.settings, LoggingSettings).secret),
+        ("the export of traces", "cluster", read_settings_section(state.settings, TracingSettings).secret),
+        ("the export of logs", "cluster", read_settings_section(state.settings, LoggingSettings).secret),
     ]
     # Sorted by name within each kind, to match the refusal messages in existing logs.
     return [*sorted(references[:-2]), *references[-2:]]
@@ -171,10 +171,10 @@ def resolve_secret(state: State, reference: str) -> str | None:
     The reference is ``namespace/name``, or just ``name`` for the namespace `default`.
     """
     namespace, name = split(reference)
-    return find_key(map_namespaces(state, "secrets"), namespace or DEFAULT, name)
+    return find_key(make_namespace_lookup(state, "secrets"), namespace or DEFAULT, name)
 
 
-def _is_live(state: State, owner: str, revision: int) -> bool:
+def _is_revision_in_use(state: State, owner: str, revision: int) -> bool:
     app, job = state.apps.get(owner), state.jobs.get(owner)
     if app is not None:
         deployment = state.find_deployment(app)

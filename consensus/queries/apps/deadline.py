@@ -17,9 +17,9 @@ from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitsOperation
-from consensus.queries.apps.dependencies import list_awaited_apps, list_dependency_replicas, must_complete
+from consensus.queries.apps.dependencies import is_completion_awaited, list_awaited_apps, list_dependency_replicas
 from consensus.queries.apps.expected_ports import awaits_inferred_port
-from consensus.queries.apps.stop_order import compute_max_stop_s, may_run
+from consensus.queries.apps.stop_order import compute_max_stop_s, may_be_running
 from consensus.queries.future_times import AHEAD_S
 from consensus.queries.stacks.migrations import find_lost_node
 from consensus.queries.stacks.operations import find_rollback_conflict
@@ -62,23 +62,25 @@ def find_deadline_s(
     lost_nodes = filter(None, (find_lost_node(state, each) for each in (app, *awaited)))
     moved_at_s = max([moved_at_s, find_move_failed_at_s(state, app), *(node.status_since_s for node in lost_nodes)])
     starting = (*tasks, *(task for each in awaited for task in state.list_app_tasks(each.name)))
-    if awaits_work(state, app, awaited) or any(
-        awaits_inferred_port(task) and may_run(state, task) for task in starting
+    if is_deadline_suspended(state, app, awaited) or any(
+        awaits_inferred_port(task) and may_be_running(state, task) for task in starting
     ):
         moved_at_s = max(moved_at_s, wall_s)
     elif stops_s := list(_list_max_stop_times_s(state, app)):
         # An old replica is asked to stop right after the last progress.
         moved_at_s = max(moved_at_s, min(wall_s, moved_at_s + max(stops_s)))
     deadline_s = moved_at_s + find_progress_timeout_s(state, app, strategy)
-    if strategy.has_own_deadline:
+    if strategy.has_explicit_deadline:
         return deadline_s
-    return max([deadline_s, *(_find_start_limit_s(state, task, wall_s) for task in starting)])
+    return max([deadline_s, *(_find_startup_deadline_s(state, task, wall_s) for task in starting)])
 
 
-def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
+def is_deadline_suspended(state: State, app: App, awaited: Sequence[App]) -> bool:
     """Return whether a migration, a move into the storage pool or a dependency's rollout suspends the deadline."""
     # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
-    awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
+    awaits_rollout = all(each.name != app.name for each in awaited) and any(
+        _has_automatic_rollout(state, each) for each in awaited
+    )
     return awaits_rollout or any(
         awaits_move(state, each) or _is_migrating(state, each) or _awaits_operation(state, each)
         for each in (app, *awaited)
@@ -94,7 +96,7 @@ def _awaits_operation(state: State, app: App) -> bool:
 
 def find_progress_timeout_s(state: State, app: App, strategy: BaseStrategy) -> float:
     """Return how long an app may go without progress. The default is never shorter than the deploy's `--timeout`."""
-    deploy = None if strategy.has_own_deadline else find_open_deploy(state, app.spec.namespace)
+    deploy = None if strategy.has_explicit_deadline else find_open_deploy(state, app.spec.namespace)
     return max(strategy.progress_deadline_s, 0.0 if deploy is None else deploy.timeout_s)
 
 
@@ -130,16 +132,16 @@ def _find_last_progress_s(task: Task, wall_s: float) -> float:
 
 def _is_migrating(state: State, app: App) -> bool:
     """Return whether the app is a running migration: another app awaits its completion, and it is not crash-looping."""
-    return must_complete(state, app) and any(
+    return is_completion_awaited(state, app) and any(
         task.wanted
         and task.status.state is TaskState.RUNNING
         and task.status.restart_count < MAX_RESTARTS
-        and may_run(state, task)
+        and may_be_running(state, task)
         for task in state.list_app_tasks(app.name)
     )
 
 
-def _rolls_out(state: State, app: App) -> bool:
+def _has_automatic_rollout(state: State, app: App) -> bool:
     """Return whether the app has a deployment that will finish without a user's decision."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is DeploymentStatus.PAUSED:
@@ -150,11 +152,11 @@ def _rolls_out(state: State, app: App) -> bool:
 def _list_max_stop_times_s(state: State, app: App) -> Iterator[float]:
     for task in state.list_app_tasks(app.name):
         node = state.nodes.get(task.node_id or "")
-        if not task.wanted and node is not None and node.holds_tasks:
+        if not task.wanted and node is not None and node.has_live_tasks:
             yield compute_max_stop_s(state.resolve_spec(task))
 
 
-def _find_start_limit_s(state: State, task: Task, wall_s: float) -> float:
+def _find_startup_deadline_s(state: State, task: Task, wall_s: float) -> float:
     """Return the time by which the task must pass its health checks, or 0 if this is not its first start."""
     status = task.status
     if status.state is not TaskState.RUNNING or status.restart_count or task.first_served_at_s or task.serving:

@@ -19,10 +19,10 @@ from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp
-from consensus.queries.stacks.inferred_state import infer_migrated
-from consensus.queries.stacks.stack_state import has_started, is_removed_by_deploy, list_tracked_runs
+from consensus.queries.stacks.inferred_state import infer_migrations_done
+from consensus.queries.stacks.stack_state import has_passed_migrations, is_removed_by_deploy, list_migration_records
 from consensus.store import lookups
-from consensus.store.indexes import list_awaited_completions
+from consensus.store.indexes import list_apps_to_complete_first
 from consensus.store.state import State
 
 
@@ -34,7 +34,7 @@ def is_stopped(state: State, app: App) -> bool:
     return not app.spec.replicas and (deployment is None or not deployment.replicas)
 
 
-def count_replicas_at_start(state: State, app: App) -> int:
+def count_replicas_before_stop(state: State, app: App) -> int:
     """Return the replica count from before the app was stopped, or 0 if it was not recorded."""
     stopped = state.stopped_apps.get(app.name)
     return 0 if stopped is None else stopped.replicas
@@ -59,7 +59,7 @@ def _is_lost_migration(state: State, app: App, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
     if state.feature_level < STACK_DEPLOYS or node is None or node.status is not NodeStatus.LOST:
         return False
-    return app.spec.restart.policy != "always" and must_complete(state, app)
+    return app.spec.restart.policy != "always" and is_completion_awaited(state, app)
 
 
 def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
@@ -72,24 +72,24 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
     if spec.restart.policy == "always":
         return False
     runs = any(task.node_id is not None and not has_ended(task) for task in _list_replicas(state, app))
-    return not runs or must_complete(state, app)
+    return not runs or is_completion_awaited(state, app)
 
 
-def must_complete(state: State, app: App) -> bool:
+def is_completion_awaited(state: State, app: App) -> bool:
     """Return whether another app or a job waits for this app to complete, or it is a deploy's migration."""
     # An app remains a migration until it ends, even if the update that waits for it is aborted.
-    if any(each.revision == get_next_revision(state, app) for each in list_tracked_runs(state, app)):
+    if any(each.revision == get_next_revision(state, app) for each in list_migration_records(state, app)):
         return True
-    for job in state.get_members(lookups.JOBS_BY_DEPENDENCY, app.name):
+    for job in state.get_indexed_keys(lookups.JOBS_BY_DEPENDENCY, app.name):
         if any((each.app, each.condition) == (app.name, "completed") for each in state.jobs[job].spec.depends_on):
             return True
     names = {name for name, _ in state.specs_by_awaited_app.get(app.name, ())}
     others = (state.apps[name] for name in names if name in state.apps)
     specs = (_get_spec(state, other, get_next_revision(state, other)) for other in others)
-    return any(app.name in list_awaited_completions(spec) for spec in specs)
+    return any(app.name in list_apps_to_complete_first(spec) for spec in specs)
 
 
-def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
+def list_unmet_dependencies(state: State, name: str, revision: int) -> list[AwaitedApp]:
     """Return the unmet dependencies that prevent replicas of this revision from being scheduled.
 
     Dependencies apply only to the first start. Once a replica of a revision is serving, other replicas are scheduled
@@ -102,14 +102,14 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     if any(task.revision == revision and state.serves(task) for task in state.list_app_tasks(name)):
         return []
     # A lost replica of a running app does not wait for updates: that would prolong an outage.
-    awaits_updates = app is not None and (revision != app.revision or must_complete(state, app))
+    awaits_updates = app is not None and (revision != app.revision or is_completion_awaited(state, app))
     dependencies = spec.depends_on
     if any(each.condition == "completed" for each in dependencies) and _is_migrated(state, spec, app, revision):
         dependencies = [each for each in dependencies if each.condition != "completed"]
-    if app is not None and has_started(state, app, revision):
+    if app is not None and has_passed_migrations(state, app, revision):
         dependencies = [each for each in dependencies if not is_removed_by_deploy(state, spec.namespace, each.app)]
     measured = (
-        _find_later_migration(state, app, each) or measure_dependency(state, each, awaits_updates=awaits_updates)
+        _find_pending_migration(state, app, each) or evaluate_dependency(state, each, awaits_updates=awaits_updates)
         for each in dependencies
     )
     return [awaited for awaited in measured if awaited is not None]
@@ -118,25 +118,25 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
 def keeps_old_revision(state: State, app: App, revision: int) -> bool:
     """Return whether lost replicas are replaced with the old revision, because the update awaits a migration."""
     deployment = _find_forward_deployment(state, app)
-    if deployment is None or revision != app.revision or not has_started(state, app, revision):
+    if deployment is None or revision != app.revision or not has_passed_migrations(state, app, revision):
         return False
     return any(
         awaited.condition == "completed"
         for each in (app, *list_awaited_apps(state, app, deployment.new_revision))
-        for awaited in list_awaited(state, each.name, get_next_revision(state, each))
+        for awaited in list_unmet_dependencies(state, each.name, get_next_revision(state, each))
     )
 
 
 def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) -> bool:
     """Return whether a revision predates the stack's current migrations, and so need not wait for them."""
     if state.feature_level >= STACK_STATES:
-        return app is not None and has_started(state, app, revision)
+        return app is not None and has_passed_migrations(state, app, revision)
     # Below this feature level, a rollback does not restore one-shot apps, so they still need the failed deploy's
     # migration.
-    return not (app and was_one_shot(state, app)) and infer_migrated(state, spec.namespace, app, revision)
+    return not (app and was_one_shot(state, app)) and infer_migrations_done(state, spec.namespace, app, revision)
 
 
-def _find_later_migration(state: State, app: App | None, dependency: Dependency) -> AwaitedApp | None:
+def _find_pending_migration(state: State, app: App | None, dependency: Dependency) -> AwaitedApp | None:
     """Return the running deploy's migration as an unmet dependency, while the migration app still has its old spec.
 
     A successful run of the old spec must not satisfy the dependency.
@@ -144,7 +144,7 @@ def _find_later_migration(state: State, app: App | None, dependency: Dependency)
     if app is None or dependency.condition != "completed" or (other := state.apps.get(dependency.app)) is None:
         return None
     name = short(other.name)
-    for key in state.get_members(lookups.OPEN_DEPLOYS, other.spec.namespace):
+    for key in state.get_indexed_keys(lookups.OPEN_DEPLOYS, other.spec.namespace):
         row = state.stack_deploys[key]
         migration = row.migrations.get(name)
         if migration is None or row.rollback_changes is not None or name in row.overridden:
@@ -166,14 +166,14 @@ def was_one_shot(state: State, app: App) -> bool:
     The current state cannot be used for this, because a crashed server looks like a one-shot.
     """
     last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
-    return must_complete(state, app) or (last is not None and last.one_shot)
+    return is_completion_awaited(state, app) or (last is not None and last.one_shot)
 
 
 def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
     """Return the existing apps that this revision is waiting for, directly or transitively."""
     found, unvisited = dict[str, App](), [(app.name, revision)]
     while unvisited:
-        for awaited in list_awaited(state, *unvisited.pop()):
+        for awaited in list_unmet_dependencies(state, *unvisited.pop()):
             if awaited.name not in found and awaited.name in state.apps:
                 found[awaited.name] = state.apps[awaited.name]
                 unvisited.append((awaited.name, get_next_revision(state, found[awaited.name])))
@@ -182,11 +182,11 @@ def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
 
 def list_dependency_replicas(state: State, app: App) -> list[Task]:
     """Return the replicas of all apps that the app's next revision depends on, directly or transitively."""
-    names = dict.fromkeys(each.app for each in list_indirect_dependencies(state, [app.name]))
+    names = dict.fromkeys(each.app for each in list_transitive_dependencies(state, [app.name]))
     return [task for name in names if name in state.apps for task in _list_replicas(state, state.apps[name])]
 
 
-def list_indirect_dependencies(state: State, names: Iterable[str]) -> Iterator[Dependency]:
+def list_transitive_dependencies(state: State, names: Iterable[str]) -> Iterator[Dependency]:
     """Yield the direct and transitive dependencies of the next revisions of these apps."""
     unvisited = sorted(names)
     seen = set(unvisited)
@@ -208,13 +208,15 @@ def find_failed_dependency(state: State, name: str, revision: int) -> Task | Non
         tasks = [task for task in state.list_app_tasks(name) if task.wanted and task.revision == revision]
         if tasks and all(task.node_id is not None or task.has_completed for task in tasks):
             continue
-        for awaited in list_awaited(state, name, revision):
+        for awaited in list_unmet_dependencies(state, name, revision):
             app = state.apps.get(awaited.name)
             # A deployment may yet repair the dependency, or be rolled back.
             if app is None or app.rollout:
                 continue
             current = (task for task in _list_replicas(state, app) if not state.is_outdated(task))
-            failed = [task for task in current if has_ended(task) and not _meets(state, task, awaited.condition)]
+            failed = [
+                task for task in current if has_ended(task) and not _meets_condition(state, task, awaited.condition)
+            ]
             if failed and app.spec.replicas - len(failed) < awaited.needed:
                 return failed[0]
             if app.name not in seen:
@@ -229,7 +231,7 @@ def describe_failed_dependency(task: Task) -> str:
     return f"{short(task.app)}, which it depends on, {verb}: {task.message or task.status.state.word}"
 
 
-def measure_dependency(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
+def evaluate_dependency(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
     """Return the progress of an unmet dependency, or None if the dependency is satisfied."""
     app = state.apps.get(dependency.app)
     if app is None:
@@ -247,11 +249,11 @@ def measure_dependency(state: State, dependency: Dependency, *, awaits_updates: 
         tasks = [task for task in tasks if task.revision == app.revision]
     if not app.spec.replicas and (deployment := _find_forward_deployment(state, app)) is not None:
         needed = min(1, deployment.replicas)
-    ready = sum(_meets(state, task, dependency.condition) for task in tasks)
+    ready = sum(_meets_condition(state, task, dependency.condition) for task in tasks)
     return None if ready >= needed else AwaitedApp(app.name, ready, needed, dependency.condition)
 
 
-def _meets(state: State, task: Task, condition: str) -> bool:
+def _meets_condition(state: State, task: Task, condition: str) -> bool:
     match condition:
         case "started":
             return task.status.state >= TaskState.RUNNING

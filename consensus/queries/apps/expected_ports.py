@@ -78,7 +78,7 @@ def _may_be_worker(state: State, spec: AppSpec) -> bool:
     That is assumed if no app depends on it and another service has the same image and command. Such images select their
     role with an environment variable.
     """
-    if state.get_members(lookups.APPS_BY_DEPENDENCY, spec.name):
+    if state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, spec.name):
         return False
-    others = (state.apps[key].spec for key in state.get_members(lookups.APPS_BY_STACK, spec.namespace))
-    return any(each.name != spec.name and each.image == spec.image and each.has_command_of(spec) for each in others)
+    others = (state.apps[key].spec for key in state.get_indexed_keys(lookups.APPS_BY_STACK, spec.namespace))
+    return any(each.name != spec.name and each.image == spec.image and each.has_same_command(spec) for each in others)

@@ -11,15 +11,15 @@ from consensus.queries.apps.progress import find_serving_since_s
 from consensus.store.state import State
 
 
-def choose_watch_s(app: App, default_s: float) -> float:
+def choose_monitor_period_s(app: App, default_s: float) -> float:
     """Return how long new replicas must keep running. `default_s` is the daemon's `deploy_watch`."""
     strategy = app.spec.update_strategy
-    return strategy.monitor_s if strategy is not None and strategy.has_own_monitor else default_s
+    return strategy.monitor_s if strategy is not None and strategy.has_explicit_monitor else default_s
 
 
-def find_proven_at_s(state: State, app: App, wall_s: float, default_s: float) -> float:
+def find_monitoring_end_s(state: State, app: App, wall_s: float, default_s: float) -> float:
     """Return the Unix time at which all serving replicas will have served for the whole monitoring period."""
-    watch_s = choose_watch_s(app, default_s)
+    watch_s = choose_monitor_period_s(app, default_s)
     since = [find_serving_since_s(task, wall_s) for task in state.list_app_tasks(app.name) if task.serving]
     return max(since) + watch_s if since and watch_s else 0.0
 

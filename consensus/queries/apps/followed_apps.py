@@ -14,18 +14,18 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 
-def list_followed(spec: AppSpec) -> list[str]:
+def list_restart_dependencies(spec: AppSpec) -> list[str]:
     """Return the dependencies of `spec` that have `restart` set."""
     return [dependency.app for dependency in spec.depends_on if dependency.restart]
 
 
-def has_followers(state: State, name: str) -> bool:
+def has_restart_dependents(state: State, name: str) -> bool:
     """Return whether any app must restart when the app `name` is updated or restarted."""
-    dependents = state.get_members(lookups.APPS_BY_DEPENDENCY, name)
-    return any(name in list_followed(state.apps[each].spec) for each in dependents)
+    dependents = state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, name)
+    return any(name in list_restart_dependencies(state.apps[each].spec) for each in dependents)
 
 
-def record_followed(state: State, app: App, spec: AppSpec | None = None, *, starts: bool = True) -> App:
+def record_dependency_versions(state: State, app: App, spec: AppSpec | None = None, *, starts: bool = True) -> App:
     """Return `app` with the current versions of its followed dependencies recorded.
 
     A dependency that is still changing keeps its earlier recorded version, so that the replicas restart once it is
@@ -35,14 +35,14 @@ def record_followed(state: State, app: App, spec: AppSpec | None = None, *, star
         spec: the app's next spec.
         starts: whether all the app's replicas are being started again now.
     """
-    names = list_followed(spec or app.spec)
+    names = list_restart_dependencies(spec or app.spec)
     if not (names or app.followed):
         return app
     return replace(
         app,
         followed={
-            name: _compute_version(state, name)
-            if name not in app.followed or (starts and _is_done(state, name))
+            name: _compute_restart_token(state, name)
+            if name not in app.followed or (starts and _has_finished_updating(state, name))
             else app.followed[name]
             for name in names
         },
@@ -51,16 +51,22 @@ def record_followed(state: State, app: App, spec: AppSpec | None = None, *, star
 
 def awaits_restart(state: State, app: App) -> bool:
     """Return whether `app` has a pending restart because a followed dependency was updated or restarted."""
-    return any(app.followed.get(name) != _compute_version(state, name) for name in list_followed(app.spec))
+    return any(
+        app.followed.get(name) != _compute_restart_token(state, name) for name in list_restart_dependencies(app.spec)
+    )
 
 
 def must_restart(state: State, app: App) -> bool:
     """Return whether `app` must restart now, because a followed dependency has changed and is up again."""
-    changed = [name for name in list_followed(app.spec) if app.followed.get(name) != _compute_version(state, name)]
-    return bool(changed) and not app.rollout and all(_is_done(state, name) for name in changed)
+    changed = [
+        name
+        for name in list_restart_dependencies(app.spec)
+        if app.followed.get(name) != _compute_restart_token(state, name)
+    ]
+    return bool(changed) and not app.rollout and all(_has_finished_updating(state, name) for name in changed)
 
 
-def _compute_version(state: State, name: str) -> str:
+def _compute_restart_token(state: State, name: str) -> str:
     """Return a version string that changes with each update that replaces replicas, and each restart by a user.
 
     Other restarts do not change it.
@@ -69,7 +75,7 @@ def _compute_version(state: State, name: str) -> str:
     return "" if app is None else f"{app.revision}.{app.generation}"
 
 
-def _is_done(state: State, name: str) -> bool:
+def _has_finished_updating(state: State, name: str) -> bool:
     """Return whether all of an app's replicas are at its current version, and enough of them are up."""
     app = state.apps.get(name)
     if app is None or app.rollout:

@@ -27,7 +27,9 @@ _ENGINE_SOCKETS = ("docker.sock", "podman.sock")
 def find_hostname(state: State, task: Task) -> str | None:
     """Return the task's stable hostname, or None if its spec or the container engine chooses the hostname."""
     return (
-        get_slot_hostname(state, task) if state.feature_level >= SAFE_RESTARTS and keeps_hostname(state, task) else None
+        get_slot_hostname(state, task)
+        if state.feature_level >= SAFE_RESTARTS and needs_stable_hostname(state, task)
+        else None
     )
 
 
@@ -44,7 +46,7 @@ def get_slot_hostname(state: State, task: Task) -> str:
     return hashlib.sha256(f"{namespace}/{short(task.app)}/{key}".encode()).hexdigest()[:_DIGITS]
 
 
-def keeps_hostname(state: State, task: Task) -> bool:
+def needs_stable_hostname(state: State, task: Task) -> bool:
     """Return whether the task gets a stable hostname because it is the only writer of a volume.
 
     Such a task never runs at the same time as its successor. Containers that mount the engine's socket are excluded:
@@ -66,6 +68,6 @@ def map_engine_hostnames(state: State, app: str) -> dict[str, str]:
     # The serving replica of a slot is sorted last, so its hostname wins.
     for task in sorted(state.list_app_tasks(app), key=lambda task: (task.serving, task.created_at_s, task.id)):
         engine_id = task.containers.get(NETWORK_HOLDER, task.status).engine_id
-        if engine_id and _ENGINE_ID.fullmatch(engine_id) and keeps_hostname(state, task):
+        if engine_id and _ENGINE_ID.fullmatch(engine_id) and needs_stable_hostname(state, task):
             found[slot_key(task)] = engine_id[:_DIGITS]
     return found

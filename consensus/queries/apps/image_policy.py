@@ -19,7 +19,7 @@ from consensus.commands import (
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.image import image_fields, pinned
-from consensus.model.image_pin import named_images
+from consensus.model.image_pin import list_strategy_images
 from consensus.model.image_scan import LOCAL, Finding, ImageScan, registry_of, scan_key
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
 from consensus.model.strategy import Strategy
@@ -54,10 +54,10 @@ def list_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[st
     """Return the images of the spec's containers, hooks and A/B variants, pinned to digests where known."""
     images = [spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers)]
     own = spec.update_strategy if isinstance(spec, AppSpec) else None
-    return list(dict.fromkeys([*images, *named_images(strategy or own)]))
+    return list(dict.fromkeys([*images, *list_strategy_images(strategy or own)]))
 
 
-def filter_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
+def drop_ignored_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
     """Return the findings that the policy does not ignore."""
     accepted = {exception.id.upper() for exception in policy.exceptions if exception.holds(now_s)}
     return [
@@ -79,8 +79,8 @@ def find_violations(
         if policy.unscanned == "block":
             yield PolicyViolation(policy.id, "it was not scanned", policy.enforce)
         return
-    found = filter_findings(policy, scan.findings, now_s)
-    blocked_from = policy.blocked_from
+    found = drop_ignored_findings(policy, scan.findings, now_s)
+    blocked_from = policy.min_blocked_severity
     blocking = [] if blocked_from is None else [one for one in found if one.severity >= blocked_from]
     excess = blocking or [one for one in found if one.severity > policy.worst_allowed]
     if excess:
@@ -159,7 +159,7 @@ def _list_changed_images(
         images = list_images(change.spec, strategy)
     else:
         own = [] if change.image is None else [pinned(change.image, change.image_digest)]
-        images = [*own, *named_images(strategy)]
+        images = [*own, *list_strategy_images(strategy)]
     yield IntroducedImages(app.spec.namespace, find_new_images(state, name, images))
 
 

@@ -12,7 +12,7 @@ from consensus.queries.apps.dependencies import is_stopped
 from consensus.store.state import State
 
 
-def list_watched(state: State, spec: AppSpec) -> list[tuple[str, str]]:
+def list_polled_images(state: State, spec: AppSpec) -> list[tuple[str, str]]:
     """Return (tag, current digest) for each of the spec's images that is polled for updates.
 
     The digest is "" if the spec has none. Images stored in the cluster are skipped for two kinds of apps. For a stack's
@@ -34,7 +34,7 @@ def list_new_images(state: State, app: App) -> list[NewImage]:
     check = state.image_checks.get(app.name)
     if check is None or not check.images:
         return []
-    watched = list_watched(state, app.spec)
+    watched = list_polled_images(state, app.spec)
     return [new for new in check.images if (new.image, new.replaces) in watched]
 
 
@@ -48,7 +48,7 @@ def list_due_images(state: State, app: App) -> list[NewImage]:
     return [new for new in list_new_images(state, app) if not new.tried]
 
 
-def list_rolled_back(state: State, app: str) -> tuple[str, ...]:
+def list_rolled_back_digests(state: State, app: str) -> tuple[str, ...]:
     """Return the digests that the app with this key was rolled back from."""
     row = state.image_rollbacks.get(app)
     return () if row is None else row.digests

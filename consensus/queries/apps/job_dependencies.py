@@ -16,8 +16,8 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
-from consensus.model.wait import AwaitsApps, sentence
-from consensus.queries.apps.dependencies import list_indirect_dependencies, measure_dependency
+from consensus.model.wait import AwaitsApps, format_wait_reason
+from consensus.queries.apps.dependencies import evaluate_dependency, list_transitive_dependencies
 from consensus.queries.backups.restores import is_closed
 from consensus.store import lookups
 from consensus.store.state import State
@@ -28,20 +28,22 @@ def hash_containers(spec: JobSpec) -> str:
     return hashlib.blake2b(msgspec.json.encode(spec.task_spec, order="sorted"), digest_size=12).hexdigest()
 
 
-def is_unreleased(job: Job) -> bool:
+def has_pending_dependencies(job: Job) -> bool:
     """Return whether the job has dependencies that have not yet been satisfied for its current version."""
     return bool(job.spec.depends_on) and job.released_for != hash_containers(job.spec)
 
 
-def explain_hold(state: State, job: Job) -> str:
+def explain_run_blocker(state: State, job: Job) -> str:
     """Return why the job may not start a run, or "" if it may."""
     if is_closed(state, job.spec):
         return "waits for the restore of its stack"
-    if not is_unreleased(job):
+    if not has_pending_dependencies(job):
         return ""
-    measured = (measure_dependency(state, each, awaits_updates=True) for each in _list_needed(state, job))
+    measured = (
+        evaluate_dependency(state, each, awaits_updates=True) for each in _list_required_dependencies(state, job)
+    )
     if awaited := tuple(each for each in measured if each is not None):
-        return sentence(AwaitsApps(awaited), job.name)
+        return format_wait_reason(AwaitsApps(awaited), job.name)
     failed = [short(each.app) for each in job.spec.depends_on if _has_failed_update(state, job, each.app)]
     return f"waits for a successful update of {', '.join(failed)}" if failed else ""
 
@@ -52,20 +54,20 @@ def list_dependent_jobs(state: State, apps: frozenset[str]) -> set[str]:
         return set()
     reached, unvisited = set(apps), list(apps)
     while unvisited:
-        new = set(state.get_members(lookups.APPS_BY_DEPENDENCY, unvisited.pop())) - reached
+        new = set(state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, unvisited.pop())) - reached
         reached |= new
         unvisited += new
-    return {job for app in reached for job in state.get_members(lookups.JOBS_BY_DEPENDENCY, app)}
+    return {job for app in reached for job in state.get_indexed_keys(lookups.JOBS_BY_DEPENDENCY, app)}
 
 
-def _list_needed(state: State, job: Job) -> Iterator[Dependency]:
+def _list_required_dependencies(state: State, job: Job) -> Iterator[Dependency]:
     """Yield the job's direct dependencies, and the migrations that these depend on.
 
     The migrations must be checked separately, because an app's old version can be up before they have run.
     """
     direct = [each.app for each in job.spec.depends_on]
     yield from job.spec.depends_on
-    indirect = (each for each in list_indirect_dependencies(state, direct) if each.condition == "completed")
+    indirect = (each for each in list_transitive_dependencies(state, direct) if each.condition == "completed")
     yield from {each.app: each for each in indirect if each.app not in direct}.values()
 
 

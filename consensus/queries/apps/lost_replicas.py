@@ -21,7 +21,7 @@ def is_stranded(state: State, task: Task) -> bool:
     return node is not None and node.evacuated and task.wanted and not (state.serves(task) or task.status.final)
 
 
-def omit_superseded(state: State, tasks: Collection[Task]) -> list[Task]:
+def omit_superseded_replicas(state: State, tasks: Collection[Task]) -> list[Task]:
     """Return `tasks` without the replicas on lost nodes whose successor is also listed, so each counts once."""
     lost = {task.id for task in tasks if is_on_lost_node(state, task)}
     if not lost:
@@ -30,10 +30,10 @@ def omit_superseded(state: State, tasks: Collection[Task]) -> list[Task]:
     return [task for task in tasks if task.id not in lost or (task.app, task.slot, task.revision) not in taken]
 
 
-def list_superseded(state: State, tasks: Collection[Task]) -> list[Task]:
+def list_superseded_replicas(state: State, tasks: Collection[Task]) -> list[Task]:
     """Return the `tasks` on lost nodes that already have a successor, and are kept only until it serves."""
     if state.feature_level < AWAITED_REPLICAS:
         return []
     replicas = [task for app in {task.app for task in tasks} for task in state.list_app_tasks(app) if not task.run]
-    succeeded = {task.id for task in replicas} - {task.id for task in omit_superseded(state, replicas)}
+    succeeded = {task.id for task in replicas} - {task.id for task in omit_superseded_replicas(state, replicas)}
     return sorted((task for task in tasks if task.id in succeeded), key=lambda task: task.id)

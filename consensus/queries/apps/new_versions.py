@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.versions import Versioned
 from consensus.queries.apps import data_uses
-from consensus.queries.stacks.database_passwords import find_following_server, is_outdated
+from consensus.queries.stacks.database_passwords import find_auto_rotating_server, is_outdated
 from consensus.queries.stacks.stack_deploys import is_down
 from consensus.queries.volumes.data_holds import is_held
 from consensus.store.state import State
@@ -38,19 +38,19 @@ class NewVersions(Struct, frozen=True):
     since_s: float
 
 
-def takes_newest(state: State, table: str, mount: DataMount) -> bool:
+def follows_newest_version(state: State, table: str, mount: DataMount) -> bool:
     """Return whether a deployment would update the mount to the newest version."""
     if (row := getattr(state, table).get(mount.name)) is None:
         return False
     return mount.version is None or 0 < mount.skipped < row.version
 
 
-def awaits_version(state: State, app: App, table: str, mount: DataMount) -> bool:
+def has_pending_version(state: State, app: App, table: str, mount: DataMount) -> bool:
     """Return whether the leader will automatically update one of the app's mounts to the newest version."""
-    if mount.on_change == "none" or not takes_newest(state, table, mount) or is_held(state, app.name):
+    if mount.on_change == "none" or not follows_newest_version(state, table, mount) or is_held(state, app.name):
         return False
     row = getattr(state, table)[mount.name]
-    if table == "secrets" and (server := find_following_server(state, row)) is not None:
+    if table == "secrets" and (server := find_auto_rotating_server(state, row)) is not None:
         # If the server cannot apply the new password, its clients keep the one that works.
         return _awaits_password(state, app, row) and (
             not is_outdated(server, row) or bool(server.rollout) or _awaits_password(state, server, row)
@@ -61,13 +61,13 @@ def awaits_version(state: State, app: App, table: str, mount: DataMount) -> bool
 def _awaits_password(state: State, app: App, secret: Secret) -> bool:
     if not is_outdated(app, secret):
         return False
-    reason = _describe("secrets", secret)
+    reason = _describe_new_version("secrets", secret)
     attempts = (each for each in state.list_deployments(app.name) if reason in each.reason.split(", "))
     failures = sum(each.status.finished and each.status is not DeploymentStatus.COMPLETED for each in attempts)
     return failures < PASSWORD_ATTEMPTS
 
 
-def waits_for_server(state: State, app: App) -> bool:
+def awaits_database_server(state: State, app: App) -> bool:
     """Return whether deploying the app for a new database password must wait, because it would fail now.
 
     A client waits until the server is running with the new password. A server whose attempt has failed waits until it
@@ -75,9 +75,9 @@ def waits_for_server(state: State, app: App) -> bool:
     """
     for mount in data_uses.list_data_mounts(app.spec, "secrets"):
         secret = state.secrets.get(mount.name)
-        if secret is None or (server := find_following_server(state, secret)) is None:
+        if secret is None or (server := find_auto_rotating_server(state, secret)) is None:
             continue
-        if not awaits_version(state, app, "secrets", mount):
+        if not has_pending_version(state, app, "secrets", mount):
             continue
         if server.name != app.name:
             if is_outdated(server, secret) or is_down(state, server):
@@ -87,7 +87,7 @@ def waits_for_server(state: State, app: App) -> bool:
     return False
 
 
-def _describe(table: str, row: Versioned) -> str:
+def _describe_new_version(table: str, row: Versioned) -> str:
     return f"{_RESOURCE_TYPES[table]} {short(row.name)} has version {row.version}"
 
 
@@ -98,8 +98,8 @@ def find_new_versions(state: State, app: App) -> NewVersions | None:
     for table in _RESOURCE_TYPES:
         rows = getattr(state, table)
         for mount in data_uses.list_data_mounts(app.spec, table):
-            if awaits_version(state, app, table, mount):
+            if has_pending_version(state, app, table, mount):
                 row = rows[mount.name]
-                texts[_describe(table, row)] = None
+                texts[_describe_new_version(table, row)] = None
                 since_s = max(since_s, row.updated_at_s)
     return NewVersions(list(texts), since_s) if texts else None

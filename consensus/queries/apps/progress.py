@@ -6,11 +6,11 @@ from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.model.deployment import Deployment, Share, shares
+from consensus.model.deployment import Deployment, Share, compute_replica_shares
 from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.model.task import Task, TaskState
-from consensus.queries.apps.deadline import CLOCK_SKEW_S, awaits_work, find_deadline_s, plausible_time_s
-from consensus.queries.apps.dependencies import has_ended, list_awaited_apps, must_complete
+from consensus.queries.apps.deadline import CLOCK_SKEW_S, find_deadline_s, is_deadline_suspended, plausible_time_s
+from consensus.queries.apps.dependencies import has_ended, is_completion_awaited, list_awaited_apps
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
@@ -45,15 +45,15 @@ def list_new_tasks(state: State, app: App, deployment: Deployment) -> list[Task]
 
     For an in-place change, only the replicas that the deployment added are returned.
     """
-    return [task for task in _list_wanted(state, app, deployment) if not _was_before(task, deployment)]
+    return [task for task in _list_desired_tasks(state, app, deployment) if not _predates_deployment(task, deployment)]
 
 
-def _list_wanted(state: State, app: App, deployment: Deployment) -> list[Task]:
+def _list_desired_tasks(state: State, app: App, deployment: Deployment) -> list[Task]:
     revisions = deployment.new_revisions
     return [task for task in state.list_app_tasks(app.name) if task.wanted and task.revision in revisions]
 
 
-def _was_before(task: Task, deployment: Deployment) -> bool:
+def _predates_deployment(task: Task, deployment: Deployment) -> bool:
     return deployment.in_place and task.created_at_s < (deployment.started_at_s or 0.0)
 
 
@@ -67,10 +67,10 @@ def find_serving_since_s(task: Task, wall_s: float) -> float:
 
 def tolerates_failures(deployment: Deployment) -> bool:
     """Return whether the deployment continues despite failing replicas. An A/B test only drops the failing variant."""
-    return deployment.strategy.failure_action == "continue" or is_still_testing(deployment)
+    return deployment.strategy.failure_action == "continue" or is_undecided_ab_test(deployment)
 
 
-def is_still_testing(deployment: Deployment) -> bool:
+def is_undecided_ab_test(deployment: Deployment) -> bool:
     """Return whether the deployment is an A/B test with several variants left."""
     return isinstance(deployment.strategy, ABTesting) and len(deployment.new_revisions) > 1
 
@@ -78,26 +78,26 @@ def is_still_testing(deployment: Deployment) -> bool:
 def measure_progress(state: State, app: App, deployment: Deployment, wall_s: float) -> Progress:
     """Return the progress of a deployment that has started. `wall_s` is the current Unix time."""
     strategy = deployment.strategy
-    current = [task for task in _list_wanted(state, app, deployment) if not state.is_outdated(task)]
+    current = [task for task in _list_desired_tasks(state, app, deployment) if not state.is_outdated(task)]
     # An in-place deployment is evaluated by the replicas that it adds, not by the older ones.
-    tasks = [task for task in current if not _was_before(task, deployment)]
+    tasks = [task for task in current if not _predates_deployment(task, deployment)]
     checked = app.spec.is_checked
     if deployment.new_revisions:
         checked = state.specs[app.name, deployment.new_revision].is_checked
     least_s = strategy.min_healthy_s(checked=checked)
-    since = [find_serving_since_s(task, wall_s) for task in tasks if state.serves(task) or task.is_recycling]
+    since = [find_serving_since_s(task, wall_s) for task in tasks if state.serves(task) or task.is_restarting_cleanly]
     # If the clock of the node that began the deployment is ahead, the first step does not wait until that time.
     step_is_ahead = deployment.step_at_s > wall_s + CLOCK_SKEW_S
     failing = [task for task in tasks if task.failing]
     count_at_s = [at_s + least_s for at_s in since]
     if deployment.one_shot:
         failing = [task for task in failing if not task.has_completed]
-        if must_complete(state, app):
+        if is_completion_awaited(state, app):
             # Only the exit code of its last attempt shows whether a migration succeeded.
             failing, count_at_s = list(filter(has_ended, failing)), []
         count_at_s += [wall_s for task in tasks if task.has_completed]
     counted = len(current) - len(tasks) + sum(at_s <= wall_s for at_s in count_at_s)
-    wanted = _count_new_wanted(app, deployment)
+    wanted = _count_desired_new_replicas(app, deployment)
     down = sum(not task.serving for task in failing)
     counted += down if tolerates_failures(deployment) else min(down, _count_allowed_failures(deployment, wanted))
     revision = deployment.new_revision if deployment.new_revisions else app.revision
@@ -127,17 +127,17 @@ def list_added_route_ports(state: State, app: App, deployment: Deployment) -> fr
 def describe_closed_route(state: State, app: App, deployment: Deployment) -> str:
     """Return the message of a replica that is not listening on a newly added route's port, or "" if none."""
     ports = list_added_route_ports(state, app, deployment)
-    statuses = (task.status for task in _list_wanted(state, app, deployment)) if ports else ()
+    statuses = (task.status for task in _list_desired_tasks(state, app, deployment)) if ports else ()
     wrong = (status for status in statuses if status.has_wrong_port)
     return min((status.message for status in wrong if any(map(status.is_port_closed, ports))), default="")
 
 
-def is_within_ratio(state: State, app: App, deployment: Deployment) -> bool:
+def is_within_failure_ratio(state: State, app: App, deployment: Deployment) -> bool:
     """Return whether the number of failing new replicas is within `max_failure_ratio`."""
-    if not deployment.strategy.max_failure_ratio or is_still_testing(deployment):
+    if not deployment.strategy.max_failure_ratio or is_undecided_ab_test(deployment):
         return False
     failing = sum(task.failing for task in list_new_tasks(state, app, deployment) if not state.is_outdated(task))
-    return failing <= _count_allowed_failures(deployment, _count_new_wanted(app, deployment))
+    return failing <= _count_allowed_failures(deployment, _count_desired_new_replicas(app, deployment))
 
 
 def _count_allowed_failures(deployment: Deployment, wanted: int) -> int:
@@ -145,10 +145,10 @@ def _count_allowed_failures(deployment: Deployment, wanted: int) -> int:
     return int((deployment.strategy.max_failure_ratio or 0.0) * wanted + _ROUNDING)
 
 
-def _count_new_wanted(app: App, deployment: Deployment) -> int:
+def _count_desired_new_replicas(app: App, deployment: Deployment) -> int:
     if isinstance(deployment.strategy, BlueGreen) and not deployment.promoted:
         return 0 if app.standby is None else app.standby.replicas
-    shared: list[Share] = shares(app, deployment)
+    shared: list[Share] = compute_replica_shares(app, deployment)
     return sum(share.replicas for share in shared if share.revision in deployment.new_revisions)
 
 
@@ -170,7 +170,7 @@ def describe_scheduling_blocker(state: State, app: App, deployment: Deployment, 
     unplaced = seen.unplaced
     if unplaced is None:
         return ""
-    if awaits_work(state, app, list_awaited_apps(state, app, unplaced.revision)):
+    if is_deadline_suspended(state, app, list_awaited_apps(state, app, unplaced.revision)):
         return unplaced.placement_message
     strategy, replicas = deployment.strategy, max(1, app.spec.replicas)
     keeper = ""

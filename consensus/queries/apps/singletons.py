@@ -18,7 +18,7 @@ from consensus.store.state import State
 
 def needs_listener_check(state: State, task: Task) -> bool:
     """Return whether the task's node must check for listening sockets and report `TaskStatus.listens`."""
-    return state.feature_level >= PATIENT_ROLLOUTS and not task.run and _may_be_silent(state.resolve_spec(task))
+    return state.feature_level >= PATIENT_ROLLOUTS and not task.run and _may_have_no_listener(state.resolve_spec(task))
 
 
 def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | None) -> bool:
@@ -26,7 +26,7 @@ def is_singleton(state: State, app: App, spec: AppSpec, strategy: Strategy | Non
 
     This is false if the spec or the strategy asks for overlap, or if the node could not inspect the replica's sockets.
     """
-    if state.feature_level < PATIENT_ROLLOUTS or not _may_be_silent(spec) or spec.is_global:
+    if state.feature_level < PATIENT_ROLLOUTS or not _may_have_no_listener(spec) or spec.is_global:
         return False
     if app.spec.max_replicas != 1 or spec.max_replicas > 1 or (spec.min_available and spec.min_available_count):
         return False
@@ -47,5 +47,5 @@ def _hands_over_volume(state: State, app: App, spec: AppSpec) -> bool:
     return any(each.type != "hostpath" and each.name in app.spec.written_volumes for each in volumes)
 
 
-def _may_be_silent(spec: AppSpec) -> bool:
+def _may_have_no_listener(spec: AppSpec) -> bool:
     return STACK_LABEL in spec.labels and not spec.routes and not any(spec.published_container_ports.values())

@@ -31,18 +31,18 @@ class Dependents(Struct, frozen=True):
 
 def has_dependents(state: State, spec: AppSpec) -> bool:
     """Return whether an app of the same namespace depends on the app."""
-    others = state.get_members(lookups.APPS_BY_DEPENDENCY, spec.name)
+    others = state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, spec.name)
     return any(state.apps[name].spec.namespace == spec.namespace for name in others)
 
 
-def find_ending_dependents(state: State, spec: AppSpec) -> Dependents:
+def find_stopping_dependents(state: State, spec: AppSpec) -> Dependents:
     """Return the still running replicas of stopped and deleted apps that depend on the app, even transitively."""
     dependents: dict[str, set[str]] = {}
     longest_s: dict[str, float] = {}
     unread = {spec.name}
     while unread:
         needed = unread.pop()
-        ending = _map_ending_dependents(state, needed, spec.namespace)
+        ending = _map_dependent_stop_times(state, needed, spec.namespace)
         dependents[needed] = set(ending)
         longest_s |= ending
         unread |= ending.keys() - dependents.keys()
@@ -54,10 +54,10 @@ def find_ending_dependents(state: State, spec: AppSpec) -> Dependents:
         found |= wave
         bound_s += max((longest_s[name] for name in wave), default=0.0)
     tasks = (task for name in found for task in state.list_app_tasks(name))
-    return Dependents(frozenset(task.id for task in tasks if may_run(state, task)), bound_s)
+    return Dependents(frozenset(task.id for task in tasks if may_be_running(state, task)), bound_s)
 
 
-def _map_ending_dependents(state: State, needed: str, namespace: str) -> dict[str, float]:
+def _map_dependent_stop_times(state: State, needed: str, namespace: str) -> dict[str, float]:
     """Map each stopped or deleted app in `namespace` that depends on `needed` to its maximum stop time."""
     stopped = (name for name in state.find(lookups.APPS_BY_DEPENDENCY, needed) if is_stopped(state, state.apps[name]))
     # A deleted app has no row, but its specs stay as long as its replicas.
@@ -71,10 +71,10 @@ def _map_ending_dependents(state: State, needed: str, namespace: str) -> dict[st
     return longest_s
 
 
-def may_run(state: State, task: Task) -> bool:
+def may_be_running(state: State, task: Task) -> bool:
     """Return whether the replica has a container that has not ended, on a node that can report its end."""
     node = None if task.node_id is None else state.nodes.get(task.node_id)
-    if task.run or node is None or not node.holds_tasks:
+    if task.run or node is None or not node.has_live_tasks:
         return False
     return not all(status.state.terminal for status in (task.status, *task.containers.values()))
 

@@ -16,7 +16,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.versions import version_id
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.data_uses import FIELDS, list_data_mounts
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_key
 from consensus.store.state import State
 
@@ -81,7 +81,7 @@ def list_mounted_versions(state: State, spec: WorkloadSpec) -> Iterator[MountedV
     """Yield the existing secret and config versions that the containers get. `spec` may use names or row keys."""
     for table in FIELDS:
         for mount in list_data_mounts(spec, table):
-            if (key := find_key(map_namespaces(state, table), spec.namespace, short(mount.name))) is not None:
+            if (key := find_key(make_namespace_lookup(state, table), spec.namespace, short(mount.name))) is not None:
                 row = getattr(state, table)[key]
                 if (version := mount.used_version or row.version) in row.versions:
                     yield table, key, version
@@ -99,18 +99,18 @@ def find_in_version(
     return find_in_content(content, f"{noun} {short(key)}", is_expandable=is_expandable)
 
 
-def describe(found: Iterable[Unresolved]) -> str:
+def describe_unresolved(found: Iterable[Unresolved]) -> str:
     """Format the references for a message, each with the first place where it occurs."""
     places: dict[str, str] = {}
     for each in found:
         places.setdefault(each.variable, each.place)
-    listed = _join(f"$({PREFIX}{variable}) in {place}" for variable, place in places.items())
+    listed = _join_truncated(f"$({PREFIX}{variable}) in {place}" for variable, place in places.items())
     return f"unresolved secret reference{'s' if len(places) > 1 else ''} {listed}"
 
 
 def advise_for_spec(namespace: str, found: Collection[Unresolved]) -> str:
     """Return the fix for a standalone app or job, which is not deployed from a stack's files, manifests or a chart."""
-    flags = _join(f"`--secret {PREFIX}{each.variable}=NAME`" for each in found if each.is_expandable)
+    flags = _join_truncated(f"`--secret {PREFIX}{each.variable}=NAME`" for each in found if each.is_expandable)
     advice = (
         f"Replace each reference with a value, or store the value with `hivemind secret create NAME -n {namespace}`"
         f" and give it to the container with {flags}"
@@ -129,7 +129,7 @@ def advise_for_files(state: State, namespace: str, found: Collection[Unresolved]
             f" {preview.stack}` and `hivemind stack previews enable {preview.stack} --variables-secret NAME`, and push"
             " again. Previews of forks get no secrets, so their files must have no references"
         )
-    elif find_key(map_namespaces(state, "secrets"), namespace, VARIABLES_SECRET) is None:
+    elif find_key(make_namespace_lookup(state, "secrets"), namespace, VARIABLES_SECRET) is None:
         advice = f"{write}. Run `hivemind secret create {VARIABLES_SECRET} FILE -n {namespace}`, and deploy again"
     else:
         advice = (
@@ -140,19 +140,21 @@ def advise_for_files(state: State, namespace: str, found: Collection[Unresolved]
     return _combine_advice(advice, found)
 
 
-def advise_removal(found: Iterable[Unresolved]) -> str:
+def advise_literal_values(found: Iterable[Unresolved]) -> str:
     """Return the fix for places where references are never expanded."""
-    return f"References are not expanded in {_join(each.place for each in found)}: write the value itself there"
+    return (
+        f"References are not expanded in {_join_truncated(each.place for each in found)}: write the value itself there"
+    )
 
 
 def _combine_advice(advice: str, found: Collection[Unresolved]) -> str:
     """Combine `advice` for the expandable references with the fix for the others."""
     if not (others := [each for each in found if not each.is_expandable]):
         return advice
-    return advise_removal(others) + (f". {advice}" if len(others) < len(found) else "")
+    return advise_literal_values(others) + (f". {advice}" if len(others) < len(found) else "")
 
 
-def _join(texts: Iterable[str]) -> str:
+def _join_truncated(texts: Iterable[str]) -> str:
     unique = list(dict.fromkeys(texts))
     more = len(unique) - _MAX_NAMED
     return ", ".join(unique[:_MAX_NAMED]) + (f" and {more} more" if more > 0 else "")

@@ -63,22 +63,22 @@ def describe_damage(row: StackBackup) -> str:
     if not points:
         return ""
     return (
-        f"stack {stack} has damaged recovery points ({abbreviate(points)}): {damaged[points[0]]}. Put the objects back"
+        f"stack {stack} has damaged recovery points ({format_truncated_list(points)}): {damaged[points[0]]}. Put the objects back"
         f" from a copy, or delete each point with `hivemind backup rm {stack} {points[0]}`. With `--salvage`, a restore"
         " or an export returns the intact files"
     )
 
 
-def describe_orphans(stack: str, report: CheckReport) -> str:
+def describe_orphan_snapshots(stack: str, report: CheckReport) -> str:
     if not report.orphans:
         return ""
     return (
-        f"stack {stack} has snapshots without a manifest ({abbreviate(report.orphans)}). They are kept, and restic"
+        f"stack {stack} has snapshots without a manifest ({format_truncated_list(report.orphans)}). They are kept, and restic"
         " may be able to restore them. Put the manifests back from a copy, or delete each point's data with"
         f" `hivemind backup rm {stack} {report.orphans[0]}`"
     )
 
 
-def abbreviate(names: Sequence[str]) -> str:
+def format_truncated_list(names: Sequence[str]) -> str:
     more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
     return ", ".join(names[:_MAX_LISTED]) + more

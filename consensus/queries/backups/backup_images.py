@@ -16,7 +16,7 @@ from consensus.queries.backups.restores import find_newest_restore
 from consensus.store.state import State
 
 
-def name_gap(image: str) -> str:
+def make_uncovered_image_key(image: str) -> str:
     """Return the key of an image in `RecoveryPoint.uncovered`."""
     return f"image {image.partition('@')[0]}"
 
@@ -36,13 +36,13 @@ def list_images(specs: Iterable[AppSpec | JobSpec]) -> list[str]:
     return sorted({image for spec in specs for image in images_of(spec)})
 
 
-def describe_gaps(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
+def describe_missing_contents(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
     """Return a warning for everything missing from the recovery point. `images` are the external images needed."""
     stored = {each.name for each in point.engine_images}
     # If no image was stored although the backup covers images, either the nodes had no container engine or `uncovered`
     # already lists all the images.
     missing = [each for each in images if each not in stored] if stored or not point.covers_images else []
-    gaps = dict.fromkeys(map(name_gap, missing), "it is pulled from its registry") | point.uncovered
+    gaps = dict.fromkeys(map(make_uncovered_image_key, missing), "it is pulled from its registry") | point.uncovered
     return [f"not in the recovery point: {what} ({why})" for what, why in gaps.items()]
 
 
@@ -53,7 +53,9 @@ def advise_other_image(state: State, stack: str) -> str:
     the WAL archive.
     """
     row = find_newest_restore(state, stack)
-    if row is None or not (row.is_holding or (not row.status.is_final and row.status is not RestoreStatus.STARTING)):
+    if row is None or not (
+        row.blocks_containers or (not row.status.is_final and row.status is not RestoreStatus.STARTING)
+    ):
         return ""
     options = "uses the current image of its tag, and `--image SERVICE=IMAGE` another one"
     if row.kind == "restore":

@@ -8,28 +8,28 @@ from consensus.model.backup_policy import OFF, StackBackup
 from consensus.model.clone import Clone
 from consensus.model.schedule import next_due_s
 from consensus.queries.backups.restores import find_open_restore
-from consensus.queries.backups.stack_backups import get_schedule, get_stack_backup, is_covered, is_removed
+from consensus.queries.backups.stack_backups import get_schedule, get_stack_backup, is_covered_by_policy, is_removed
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 _RETRY_SKIPPED_S = 86_400.0
 
 
-def is_in_use(state: State, namespace: str) -> bool:
+def is_namespace_in_use(state: State, namespace: str) -> bool:
     """Return whether the namespace has workloads, volumes or a restore in progress."""
     has_rows = any(list_keys(state, table, namespace) for table in ("apps", "jobs", "volumes"))
     return has_rows or find_open_restore(state, namespace) is not None
 
 
-def is_occupied(state: State, namespace: str) -> bool:
+def is_namespace_occupied(state: State, namespace: str) -> bool:
     """Return whether the namespace is in use, or has containers that are still stopping."""
-    if is_in_use(state, namespace):
+    if is_namespace_in_use(state, namespace):
         return True
-    tasks = (task for owner in state.find_labelled_owners(namespace, ()) for task in state.list_app_tasks(owner))
+    tasks = (task for owner in state.find_workloads_by_labels(namespace, ()) for task in state.list_app_tasks(owner))
     return any(state.specs[task.app, task.revision].namespace == namespace for task in tasks)
 
 
-def has_ended(state: State, clone: Clone) -> bool:
+def is_leftover_test_clone(state: State, clone: Clone) -> bool:
     """Return whether the clone is left over from a restore test that has ended."""
     return clone.is_test and get_stack_backup(state, clone.source).tests.namespace != clone.namespace
 
@@ -46,7 +46,7 @@ def compute_test_due_s(state: State, row: StackBackup, now_s: float) -> float:
     if (
         state.is_rehearsal
         or state.is_suspended(row.stack)
-        or not is_covered(state, row.stack)
+        or not is_covered_by_policy(state, row.stack)
         or is_removed(state, row.stack)
     ):
         return math.inf

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.clock_steps import NO_STEPS, Steps
+from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.log.features import STACK_STATES
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
@@ -19,7 +19,7 @@ from consensus.model.stack_deploy import POINT_FREEZE_S, SavedDeploy, StackDeplo
 from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.queries.backups.restores import has_data
-from consensus.queries.backups.undo import get_undo_s
+from consensus.queries.backups.undo import get_undo_retention_s
 from consensus.queries.stacks.stack_deploys import find_newest_deploy, list_deploys
 from consensus.queries.volumes.update_snapshots import list_update_snapshots
 from consensus.store.state import State
@@ -48,7 +48,7 @@ class LocalPoint(Struct, frozen=True, kw_only=True):
     deploy: SavedDeploy | None = None
 
 
-def find_owner(state: State, task: Task) -> str:
+def find_task_owner(state: State, task: Task) -> str:
     """Return the key of the app or job that a task belongs to, including for a deployment hook's task."""
     deployment = state.deployments.get(task.app)
     return task.app if deployment is None else deployment.app
@@ -61,7 +61,7 @@ def find_awaited_deploy(state: State, task: Task) -> StackDeploy | None:
         return None
     if row.status not in _STARTING or row.rollback_changes is not None:
         return None
-    name = short(find_owner(state, task))
+    name = short(find_task_owner(state, task))
     # A restart of an old replica must not depend on a leader.
     is_new = task.status.started_at_s is None
     # An unchanged migration runs again, and may find new files.
@@ -69,13 +69,13 @@ def find_awaited_deploy(state: State, task: Task) -> StackDeploy | None:
     return row if is_new and is_started else None
 
 
-def list_pending_deploys(state: State) -> list[StackDeploy]:
+def list_deploys_awaiting_snapshots(state: State) -> list[StackDeploy]:
     """Return the deploys that are waiting for snapshots."""
     due = {each.deploy for row in state.update_snapshots.values() for each in row.snapshots if each.due_for}
     return [state.stack_deploys[key] for key in sorted(due) if key]
 
 
-def list_due(state: State, row: StackDeploy) -> dict[str, UpdateSnapshot]:
+def list_due_snapshots(state: State, row: StackDeploy) -> dict[str, UpdateSnapshot]:
     """Return the snapshots of the deploy's recovery point that have not been taken yet, by volume."""
     return {
         volume: each
@@ -111,7 +111,7 @@ def _only_reconfigures(row: StackDeploy) -> bool:
     )
 
 
-def is_continuation(state: State, earlier: StackDeploy, later: StackDeploy) -> bool:
+def continues_failed_deploy(state: State, earlier: StackDeploy, later: StackDeploy) -> bool:
     """Return whether the stack had no working version between its newest deploy, `earlier`, and `later`."""
     if not earlier.status.is_final:
         # A queued deploy waits for the earlier one's migration, or aborts its rollouts.
@@ -121,7 +121,7 @@ def is_continuation(state: State, earlier: StackDeploy, later: StackDeploy) -> b
     return earlier.status is StackDeployStatus.FAILED and any(each.name in later.down for each in earlier.failures)
 
 
-def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
+def find_deploy_with_snapshots(undone: Sequence[StackDeploy]) -> StackDeploy | None:
     """Return the first of these deploys that started new code, or None if it took no recovery point first."""
     for row in undone:
         if row.point is not None and row.point.closed_at_s is not None:
@@ -131,17 +131,17 @@ def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
     return None
 
 
-def is_repair(state: State, row: StackDeploy) -> bool:
+def needs_earlier_point(state: State, row: StackDeploy) -> bool:
     """Return whether rolling back `row`, the newest deploy, needs an earlier deploy's snapshots.
 
     Retention must then keep those snapshots.
     """
-    return find_point_holder(list_undone_deploys(state, row.stack)) is not None
+    return find_deploy_with_snapshots(list_undone_deploys(state, row.stack)) is not None
 
 
 def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint | None:
     """Return the recovery point from before these deploys, or None if they took none."""
-    holder = find_point_holder(undone)
+    holder = find_deploy_with_snapshots(undone)
     if holder is None or (point := holder.point) is None:
         return None
     missing = dict(point.missing)
@@ -171,14 +171,16 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
 
 
 def list_fallback_points(
-    state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps = NO_STEPS
+    state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: ClockJumps = NO_STEPS
 ) -> list[str]:
     """Return a list with the id of the last complete backup before a recent deploy, if there is one.
 
     Retention must keep that backup, so that later backups of damaged data do not displace it.
     """
     undone = list_undone_deploys(state, stack)
-    if not undone or now_s > undone[-1].created_at_s + steps.delay_s(undone[-1].created_at_s) + get_undo_s(state):
+    if not undone or now_s > undone[-1].created_at_s + steps.delay_s(undone[-1].created_at_s) + get_undo_retention_s(
+        state
+    ):
         return []
     return [each.id for each in newest_first if each.complete and each.at_s <= undone[0].created_at_s][:1]
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.backup import BackupSpec, Dump, DumpApproval
-from consensus.model.host_access import TRUST_LABEL, host_access, is_delegated, is_open_to_roles
+from consensus.model.host_access import TRUST_LABEL, accepts_namespace_users, host_access, is_delegated
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import format_for_command, short
 from consensus.model.task import Task
@@ -18,31 +18,31 @@ from consensus.store.state import State
 _INDEX = re.compile(r"\[[0-9]+\]")
 
 
-def map_apps(state: State, volume: str) -> dict[str, App]:
+def map_apps_mounting_volume(state: State, volume: str) -> dict[str, App]:
     """Return the apps in the volume's namespace that mount it, keyed by name without the namespace."""
     users = {task.app for task in state.list_volume_users(volume)}
     return {
         short(key): app
-        for key in sorted(users.union(state.find_mounting("apps", [volume])))
+        for key in sorted(users.union(state.find_rows_mounting("apps", [volume])))
         if (app := state.apps.get(key)) is not None
         and app.spec.namespace == state.volumes[volume].namespace
         and (key in users or any(mount.may_refer_to(volume) for mount in app.spec.all_volumes))
     }
 
 
-def add_loader(state: State, spec: BackupSpec, kind: str) -> BackupSpec:
+def add_dump_loader(state: State, spec: BackupSpec, kind: str) -> BackupSpec:
     """Return the backup spec with a dump loader added, if the volume belongs to a managed database of `kind`.
 
     This lets the schedule restore dumps that were made before the database became managed.
     """
-    apps = map_apps(state, spec.volume) if spec.dump is None and spec.volume in state.volumes else {}
+    apps = map_apps_mounting_volume(state, spec.volume) if spec.dump is None and spec.volume in state.volumes else {}
     name = next((name for name, app in apps.items() if app.spec.database == kind), None)
     return spec if name is None else replace(spec, dump=Dump(app=name, preset=apps[name].spec.database))
 
 
 def list_replicas(state: State, volume: str, app: str | None) -> list[Task]:
     """Return the replicas of `app` that mount the volume and should be running. `app` has no namespace."""
-    owner = map_apps(state, volume).get(app or "") if volume in state.volumes else None
+    owner = map_apps_mounting_volume(state, volume).get(app or "") if volume in state.volumes else None
     if owner is None:
         return []
     return [task for task in state.list_volume_users(volume) if task.app == owner.name and task.wanted and not task.run]
@@ -61,7 +61,7 @@ def list_node_privileges(state: State, spec: WorkloadSpec) -> set[str]:
     return powers
 
 
-def explain_unapproved(state: State, schedule: BackupSpec, task: Task) -> str:
+def explain_unapproved_dump(state: State, schedule: BackupSpec, task: Task) -> str:
     """Return why a schedule's dump commands must not run in `task`, or "" if they may.
 
     The author's permissions were checked against the app as it was when the schedule was written. The app may since
@@ -78,6 +78,6 @@ def explain_unapproved(state: State, schedule: BackupSpec, task: Task) -> str:
             f"app {short(spec.name)!r} has more access to its node than the schedule was written for"
             f" ({', '.join(sorted(added)[:5])}): {advice}"
         )
-    if approval.confined and (node is None or not is_open_to_roles(node, spec.namespace)):
+    if approval.confined and (node is None or not accepts_namespace_users(node, spec.namespace)):
         return f"node {task.node_id} has the process engine, and no label {TRUST_LABEL}={spec.namespace}: {advice}"
     return ""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from consensus.model.backup_policy import StackBackup
-from consensus.model.backup_selection import split_choice
+from consensus.model.backup_selection import split_node_and_path
 from consensus.model.mounts import normalize_path
 from consensus.model.node import strip_id_suffix
 from consensus.queries.backups.restores import list_workloads
@@ -19,7 +19,7 @@ class NoHolder(Exception):
     """The node that has a host path is ambiguous or unavailable. The message is meant for the user."""
 
 
-def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
+def map_host_paths_to_nodes(state: State, stack: str) -> dict[str, set[str]]:
     """Return the host paths of the stack's containers and volumes, with the nodes on which they are in use."""
     nodes: dict[str, set[str]] = defaultdict(set)
     for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
@@ -34,12 +34,12 @@ def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
     return dict(nodes)
 
 
-def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
+def find_host_path_node(state: State, stack: str, choice: str, last: str = "") -> str:
     """Return the node that holds the host path `choice`, given as ``/PATH`` or ``NODE:/PATH``.
 
     `last` is the node that held the path at the previous backup. Raises NoHolder.
     """
-    named, path = split_choice(choice)
+    named, path = split_node_and_path(choice)
     members = [node for node in state.nodes.values() if is_member(state, node.id)]
     if named:
         found = [node.id for node in members if named in (node.id, strip_id_suffix(node.id))]
@@ -47,7 +47,7 @@ def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
             raise NoHolder(f"there is no node {named[:80]!r}")
     else:
         found = (
-            sorted(map_mounted(state, stack).get(path, ()))
+            sorted(map_host_paths_to_nodes(state, stack).get(path, ()))
             or [node.id for node in members if node.id == last]
             or [node.id for node in members if any(normalize_path(k) == path and v for k, v in node.host_paths.items())]
             or [node.id for node in members]
@@ -62,10 +62,10 @@ def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
 def plan_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:
     """Return two maps by included host path: the node of each readable path, and the problem of each other path."""
     homes, problems = dict[str, str](), dict[str, str]()
-    mounted = map_mounted(state, row.stack) if row.settings.include else {}
+    mounted = map_host_paths_to_nodes(state, row.stack) if row.settings.include else {}
     last = {} if row.last_good is None else row.last_good.report.host_paths
     for choice in row.settings.include or ():
-        path = split_choice(choice)[1]
+        path = split_node_and_path(choice)[1]
         if path not in mounted:
             problems[path] = f"the stack no longer mounts it: run `hivemind backup set {row.stack} --no-include {path}`"
         elif not may_change_nodes(state, row.included_by, now_s):
@@ -75,7 +75,7 @@ def plan_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[
             )
         else:
             try:
-                homes[path] = find_holder(state, row.stack, choice, last.get(path, ""))
+                homes[path] = find_host_path_node(state, row.stack, choice, last.get(path, ""))
             except NoHolder as error:
                 problems[path] = str(error)
     return homes, problems

@@ -33,7 +33,7 @@ def find_best_schedule(state: State, volume: str) -> BackupSchedule | None:
     return max(useful, key=lambda each: each.last_good.started_at_s if each.last_good else 0.0, default=None)
 
 
-def rate_protection(state: State, apps: Iterable[App]) -> Protection:
+def compute_protection_level(state: State, apps: Iterable[App]) -> Protection:
     """Return the protection level that all of the apps' data has.
 
     A backup counts once it has been made, and a copy once it is complete.

@@ -36,7 +36,7 @@ _RANKS: dict[RecoveryKind, int] = {"archive": 2, "files": 1, "dump": 0, "point":
 _MAX_KEPT_COPIES = 3
 
 
-class Recovery(Struct, frozen=True, kw_only=True):
+class RecoveryOption(Struct, frozen=True, kw_only=True):
     """One option for recovering a volume's data.
 
     Attributes:
@@ -80,7 +80,7 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
 def find_recovery(
     state: State, volume: Volume, *, without_node: bool, is_outdated: bool = False, may_be_empty: bool = False
-) -> Recovery | None:
+) -> RecoveryOption | None:
     """Return the recovery option that loses the least data, or None if the volume has no backup.
 
     Args:
@@ -91,7 +91,7 @@ def find_recovery(
             schedules.
     """
 
-    def rank(way: Recovery) -> tuple[bool, bool, float, int]:
+    def rank(way: RecoveryOption) -> tuple[bool, bool, float, int]:
         is_lost = without_node and bool(way.directory)
         return is_outdated or way.data_at_s > 0, not is_lost, way.data_at_s, _RANKS[way.kind]
 
@@ -99,24 +99,24 @@ def find_recovery(
     return max((way for way in ways if way.data_at_s or may_be_empty or is_outdated), key=rank, default=None)
 
 
-def is_from_backup(state: State, volume: Volume) -> bool:
+def is_known_only_from_backup(state: State, volume: Volume) -> bool:
     """Return whether the cluster knows the volume only from a restored state backup, and has never seen its data."""
     copy = find_live_copy(state, volume.name, volume.node_id)
     is_restored = state.cluster is not None and bool(state.cluster.earlier_ids)
     return is_restored and copy is not None and copy.status == "missing" and not copy.engine_name
 
 
-def _list_recoveries(state: State, volume: Volume, *, is_outdated: bool) -> Iterator[Recovery]:
+def _list_recoveries(state: State, volume: Volume, *, is_outdated: bool) -> Iterator[RecoveryOption]:
     databases = _list_databases(state, volume)
     if (policy := state.backup_policy) is not None and (point := find_last_point(state, volume)) is not None:
-        way = Recovery(kind="point", schedule=None, target=policy.access.target, data_at_s=point.started_at_s)
+        way = RecoveryOption(kind="point", schedule=None, target=policy.access.target, data_at_s=point.started_at_s)
         yield way
         if until_s := find_archived_until_s(state, volume):
             yield replace(way, kind="archive", data_at_s=until_s, database=databases[0].app)
     for schedule in state.list_backup_schedules(volume.name):
         good, spec = schedule.last_good, schedule.spec
         made_s = 0.0 if good is None else good.started_at_s
-        yield Recovery(
+        yield RecoveryOption(
             kind="files" if spec.dump is None else "dump", schedule=schedule, target=spec.target, data_at_s=made_s
         )
         if spec.dump is None and databases and (is_in_pool(state, volume.name) or belongs_in_pool(state, volume.name)):
@@ -124,7 +124,7 @@ def _list_recoveries(state: State, volume: Volume, *, is_outdated: bool) -> Iter
             if spec.suspended:
                 until_s = min(until_s, schedule.updated_at_s)
             if until_s and (good is not None or is_outdated):
-                yield Recovery(
+                yield RecoveryOption(
                     kind="archive", schedule=schedule, target=spec.target, data_at_s=until_s, database=databases[0].app
                 )
 
@@ -153,7 +153,7 @@ def format_archive_restore(database: str, namespace: str, *, to: str = "latest",
     return f"hivemind database restore {format_for_command(database, namespace)} --to {to}{selection} --replace"
 
 
-def suggest_restore(volume: Volume, recovery: Recovery | None) -> str:
+def suggest_restore(volume: Volume, recovery: RecoveryOption | None) -> str:
     """Return the CLI commands that restore a volume's lost data. If `recovery` is None, they restore from a file.
 
     A dump is loaded by the running app, which therefore needs an empty volume first.
@@ -171,7 +171,7 @@ def suggest_restore(volume: Volume, recovery: Recovery | None) -> str:
     return f"`hivemind volume reset {name} {where}` and, once the app runs, {restore}"
 
 
-def mention_archive(state: State, volume: Volume) -> str:
+def suggest_wal_archive(state: State, volume: Volume) -> str:
     """Return a hint for a user who is replacing a database's data although its WAL archive is the best source.
 
     Returns "" if the archive is not the best source.
@@ -185,7 +185,7 @@ def mention_archive(state: State, volume: Volume) -> str:
     )
 
 
-def describe_missing(state: State, volume: Volume, node_id: str) -> str:
+def describe_missing_data(state: State, volume: Volume, node_id: str) -> str:
     """Return the message for a volume whose data is missing on a node, with the commands to recover."""
     name, where = short(volume.name), f"-n {volume.namespace}"
     ways = [
@@ -196,24 +196,24 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
     if node_id == volume.node_id:
         if promotion := suggest_promotion(state, volume):
             ways.insert(0, promotion)
-        ways.append(f"restore a backup with {suggest_restore(volume, _find_stored_recovery(state, volume))}")
+        ways.append(f"restore a backup with {suggest_restore(volume, _find_recovery_for_alert(state, volume))}")
     ways.append(f"start empty with `hivemind volume reset {name} {where}`")
     return (
         f"the data of volume {name} is missing on node {node_id}, so no container starts with it: {', or '.join(ways)}"
     )
 
 
-def _find_stored_recovery(state: State, volume: Volume) -> Recovery | None:
+def _find_recovery_for_alert(state: State, volume: Volume) -> RecoveryOption | None:
     """Return the recovery option to mention in an alert.
 
     The alert is stored when a command is applied, so the result must match the result on nodes of earlier versions.
     """
     if state.feature_level >= RECOVERY_ADVICE:
-        is_outdated = is_from_backup(state, volume)
+        is_outdated = is_known_only_from_backup(state, volume)
         return find_recovery(state, volume, without_node=is_outdated, is_outdated=is_outdated, may_be_empty=True)
     if (schedule := next(iter(state.list_backup_schedules(volume.name)), None)) is None:
         return None
-    return Recovery(
+    return RecoveryOption(
         kind="files" if schedule.spec.dump is None else "dump",
         schedule=schedule,
         target=schedule.spec.target,

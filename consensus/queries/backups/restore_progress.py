@@ -6,7 +6,7 @@ from consensus.model.namespace import short
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.stack_deploy import DeployAuthor, ObjectChange, StackDeploy
-from consensus.queries.stacks.deploy_progress import ServiceProgress, observe_services
+from consensus.queries.stacks.deploy_progress import ServiceProgress, measure_service_progress
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -14,11 +14,11 @@ SYSTEM = DeployAuthor(person=Person(user_id="(cluster)"), username="(cluster)", 
 """The author of restores that no user requested. No real user can have this name."""
 
 
-def observe_restore(state: State, row: Restore, now_s: float) -> list[ServiceProgress]:
+def measure_restore_progress(state: State, row: Restore, now_s: float) -> list[ServiceProgress]:
     """Return the progress of the services that the restore's current stage is waiting for."""
     if row.status not in (RestoreStatus.LOADING, RestoreStatus.STARTING):
         return []
     names = (name for name in map(short, list_keys(state, "apps", row.stack)) if name not in row.spared)
     changes = tuple(ObjectChange(kind="app", name=name, change="start") for name in names if not row.holds(name))
     start = StackDeploy(stack=row.stack, number=0, author=SYSTEM, step_at_s=row.step_at_s, changes=changes)
-    return observe_services(state, start, now_s, watch_s=0.0)
+    return measure_service_progress(state, start, now_s, watch_s=0.0)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
-from consensus.model.backup_selection import overlaps
+from consensus.model.backup_selection import paths_overlap
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
@@ -20,7 +20,7 @@ from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -32,7 +32,7 @@ _TRIAL_S = 86400.0
 
 def list_restores(state: State, stack: str) -> list[Restore]:
     """Return the retained restores of a stack, the oldest first."""
-    rows = (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_STACK, stack))
+    rows = (state.restores[key] for key in state.get_indexed_keys(lookups.RESTORES_BY_STACK, stack))
     return sorted(rows, key=lambda row: row.number)
 
 
@@ -53,7 +53,7 @@ def list_open_restores(state: State) -> list[Restore]:
 def explain_restoring(state: State, stack: str) -> str:
     """Return an error message if a restore is keeping the stack stopped, otherwise ""."""
     row = find_newest_restore(state, stack)
-    if row is None or not row.is_holding:
+    if row is None or not row.blocks_containers:
         return ""
     if not row.status.is_final:
         return f"stack {stack!r} is being restored: wait for that, or cancel it with `hivemind backup undo {stack}`"
@@ -63,7 +63,7 @@ def explain_restoring(state: State, stack: str) -> str:
     )
 
 
-def starts_from_restore(state: State, deploy: StackDeploy) -> bool:
+def was_restored_while_queued(state: State, deploy: StackDeploy) -> bool:
     """Return whether a restore replaced the stack while the deploy was waiting for that restore."""
     row = state.restores.get(make_restore_id(deploy.stack, deploy.follows_restore))
     return row is not None and row.swapped_at_s is not None and row.swapped_at_s >= deploy.created_at_s
@@ -75,7 +75,7 @@ def is_held(state: State, spec: WorkloadSpec) -> bool:
     return row is not None and row.holds(short(spec.name))
 
 
-def is_task_held(state: State, task: Task) -> bool:
+def is_task_blocked_by_restore(state: State, task: Task) -> bool:
     return bool(state.restores) and is_held(state, state.specs[task.app, task.revision])
 
 
@@ -92,7 +92,7 @@ def is_swapping(state: State, stack: str) -> bool:
 
 def find_volume_key(state: State, stack: str, name: str) -> str:
     """Return the row key that a volume has, or will have once it is created."""
-    return find_or_make_key(map_namespaces(state, "volumes"), stack, name)
+    return find_or_make_key(make_namespace_lookup(state, "volumes"), stack, name)
 
 
 def find_volume(state: State, stack: str, name: str) -> Volume | None:
@@ -110,7 +110,7 @@ def list_workloads(state: State, stack: str) -> Iterator[WorkloadSpec]:
         yield from (getattr(state, table)[key].spec for key in list_keys(state, table, stack))
 
 
-def list_removed(state: State, row: Restore) -> list[str]:
+def list_workloads_to_delete(state: State, row: Restore) -> list[str]:
     """Return the apps and jobs that the restore deletes: those added to its stack or Helm releases since the backup."""
     if row.contents is None:
         return []
@@ -124,23 +124,25 @@ def list_removed(state: State, row: Restore) -> list[str]:
     ]
 
 
-def list_spared(state: State, row: Restore) -> tuple[str, ...]:
+def list_untouched_workloads(state: State, row: Restore) -> tuple[str, ...]:
     """Return the apps and jobs of the namespace whose specs and data the restore does not replace."""
     if row.contents is None:
-        return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_finished(state, spec))
+        return tuple(
+            short(spec.name) for spec in list_workloads(state, row.stack) if is_completed_standalone_app(state, spec)
+        )
     wanted, volumes = row.contents.objects, [find_volume_key(state, row.stack, each.name) for each in row.volumes]
-    touched = {*wanted.apps, *wanted.jobs, *list_removed(state, row)}
+    touched = {*wanted.apps, *wanted.jobs, *list_workloads_to_delete(state, row)}
     touched.update(short(task.app) for volume in volumes for task in state.list_volume_users(volume))
 
     def is_spared(spec: WorkloadSpec) -> bool:
         mounts = any(mount.may_refer_to(volume) for mount in spec.all_volumes for volume in volumes)
-        mounts |= any(overlaps(normalize_path(path), each.path) for path in spec.host_paths for each in row.paths)
-        return is_finished(state, spec) or not (mounts or short(spec.name) in touched)
+        mounts |= any(paths_overlap(normalize_path(path), each.path) for path in spec.host_paths for each in row.paths)
+        return is_completed_standalone_app(state, spec) or not (mounts or short(spec.name) in touched)
 
     return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
 
 
-def is_finished(state: State, spec: WorkloadSpec) -> bool:
+def is_completed_standalone_app(state: State, spec: WorkloadSpec) -> bool:
     """Return whether a standalone app has run to completion. A restore must not run its command again."""
     if STACK_LABEL in spec.labels or spec.name not in state.apps or spec.name in state.specs_by_awaited_app:
         return False
@@ -148,7 +150,7 @@ def is_finished(state: State, spec: WorkloadSpec) -> bool:
     return bool(tasks) and all(task.has_completed for task in tasks)
 
 
-def list_held_tasks(state: State, row: Restore) -> list[Task]:
+def list_tasks_to_stop(state: State, row: Restore) -> list[Task]:
     """Return the tasks that must end before the restore replaces the stack's volumes and specs."""
     owners = {spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared}
     if row.contents is not None:
@@ -168,23 +170,23 @@ def list_running_tasks(state: State, row: Restore) -> list[Task]:
     Tasks on lost nodes are ignored, because those nodes hold only data that the swap replaces.
     """
     return [
-        task for task in list_held_tasks(state, row) if task.node_id and not is_lost_or_removed(state, task.node_id)
+        task for task in list_tasks_to_stop(state, row) if task.node_id and not is_lost_or_removed(state, task.node_id)
     ]
 
 
 def is_serving(state: State, row: Restore) -> bool:
     """Return whether a restore that has not yet stopped the stack would interrupt a serving replica."""
-    return any(map(state.serves, list_held_tasks(state, replace(row, spared=list_spared(state, row)))))
+    return any(map(state.serves, list_tasks_to_stop(state, replace(row, spared=list_untouched_workloads(state, row)))))
 
 
-def name_by_digest(image: ClusterImage, version: ImageVersion) -> str:
+def format_digest_reference(image: ClusterImage, version: ImageVersion) -> str:
     return f"{image.name.removesuffix(':')}@{version.digest}"
 
 
 def map_missing_images(state: State, row: Restore) -> dict[str, ImageVersion]:
     """Return the images that the restore needs and the namespace lacks, keyed by digest-pinned name."""
     images = () if row.contents is None else row.contents.objects.images
-    wanted = {name_by_digest(image, version): version for image in images for version in image.versions}
+    wanted = {format_digest_reference(image, version): version for image in images for version in image.versions}
     return {name: version for name, version in wanted.items() if state.find_held_image(name, row.stack) is None}
 
 
@@ -209,7 +211,7 @@ def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tu
     )
 
 
-def find_undoable(state: State, stack: str) -> Restore | None:
+def find_undoable_restore(state: State, stack: str) -> Restore | None:
     """Return the last restore that changed the stack, if it still holds the previous objects, otherwise None."""
     return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
 
@@ -218,7 +220,7 @@ def explain_no_undo(state: State, row: Restore) -> str:
     """Return why a restore cannot be fully undone, or "" if it can."""
     for each in row.volumes:
         copy = state.kept_copies.get(each.kept_copy)
-        if each.awaits_load and not each.kept_copy:
+        if each.awaits_dump_load and not each.kept_copy:
             return f"volume {each.name} had no data before"
         if each.kept_copy and copy is None:
             return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
@@ -229,7 +231,7 @@ def explain_no_undo(state: State, row: Restore) -> str:
     return ""
 
 
-def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
+def make_undo_restore(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
     """Return the restore that undoes `row`. Call it only if `explain_no_undo` returns ""."""
     kept = {each.name: state.kept_copies[each.kept_copy] for each in row.volumes if each.kept_copy}
     volumes = (
@@ -262,7 +264,7 @@ def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restor
     )
 
 
-def may_prune(state: State, stack: str, now_s: float) -> bool:
+def may_prune_recovery_points(state: State, stack: str, now_s: float) -> bool:
     """Return whether the stack's recovery points may be pruned.
 
     Pruning is forbidden while a restore is reading a recovery point, and for a day after a restore, because a user may

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBackup
-from consensus.model.backup_selection import list_patterns
+from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.image_pin import images_of
 from consensus.model.job import Job
 from consensus.model.mounts import normalize_path
@@ -17,7 +17,7 @@ from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
-from consensus.queries.backups.host_path_backups import map_mounted, plan_host_paths
+from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes, plan_host_paths
 from consensus.queries.backups.restores import find_newest_restore, list_open_restores
 from consensus.queries.stacks.operations import describe_wait, find_conflict
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
@@ -50,16 +50,16 @@ def get_stack_backup(state: State, stack: str) -> StackBackup:
     return state.stack_backups.get(stack) or StackBackup(stack=stack)
 
 
-def is_covered(state: State, stack: str) -> bool:
+def is_covered_by_policy(state: State, stack: str) -> bool:
     """Return whether the policy backs up the namespace: it exists, and is not a preview or a clone."""
     if stack in state.previews or stack in state.clones:
         return False
-    return any(state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
+    return any(state.get_indexed_keys(lookups.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
 
 
-def list_stacks(state: State) -> list[str]:
+def list_covered_stacks(state: State) -> list[str]:
     names = {name for table in _CONTENT_TABLES for name in state.list_terms(lookups.IN_NAMESPACE[table])}
-    return sorted(name for name in names if is_covered(state, name))
+    return sorted(name for name in names if is_covered_by_policy(state, name))
 
 
 def list_workloads(state: State, stack: str) -> list[App | Job]:
@@ -72,12 +72,12 @@ def is_excluded(state: State, volume: Volume) -> bool:
 
 def is_managed(state: State, volume: str) -> bool:
     """Return whether a managed database has its files in the volume."""
-    return bool(state.get_members(lookups.DATABASES_BY_VOLUME, volume))
+    return bool(state.get_indexed_keys(lookups.DATABASES_BY_VOLUME, volume))
 
 
-def list_volume_patterns(state: State, volume: Volume) -> tuple[str, ...]:
+def list_exclude_patterns(state: State, volume: Volume) -> tuple[str, ...]:
     """Return the patterns of files in a volume that backups exclude. Nothing is excluded for a managed database."""
-    patterns = list_patterns(get_stack_backup(state, volume.namespace).settings.exclude, short(volume.name))
+    patterns = list_exclusion_patterns(get_stack_backup(state, volume.namespace).settings.exclude, short(volume.name))
     return () if not patterns or is_managed(state, volume.name) else patterns
 
 
@@ -87,7 +87,7 @@ def list_data_volumes(state: State, stack: str) -> list[Volume]:
     return [each for each in volumes if each.is_writable_by_several and not is_excluded(state, each)]
 
 
-def list_captured_volumes(state: State, stack: str) -> list[Volume]:
+def list_volumes_to_back_up(state: State, stack: str) -> list[Volume]:
     """Return the volumes whose data a recovery point must contain."""
     return [each for each in list_data_volumes(state, stack) if each.type == "local" and _has_data(state, each)]
 
@@ -108,21 +108,21 @@ def find_last_point(state: State, volume: Volume) -> PointResult | None:
     return good if good.ended_at_s >= volume.created_at_s or volume.created_at_s in good.postdated_s else None
 
 
-def find_expected(row: StackBackup) -> PointResult | None:
+def find_expected_backup(row: StackBackup) -> PointResult | None:
     """Return the last good backup that the repository should contain, even if it is currently marked as lost."""
     return row.last_good if row.lost is None else row.lost.result
 
 
-def apply_presence(row: StackBackup, point: str, problem: str) -> StackBackup:
+def apply_existence_check(row: StackBackup, point: str, problem: str) -> StackBackup:
     """Return the row updated with the result of checking that `point` exists. `problem` is "" if it was found."""
-    if (good := find_expected(row)) is None or good.point != point:
+    if (good := find_expected_backup(row)) is None or good.point != point:
         return row
     if problem:
         return replace(row, last_good=None, lost=LostBackup(good, problem))
     return replace(row, last_good=good, lost=None)
 
 
-def describe_loss(row: StackBackup) -> str:
+def describe_lost_backup(row: StackBackup) -> str:
     if row.lost is None:
         return ""
     return (
@@ -147,7 +147,7 @@ def archives_wal(state: State, volume: str) -> bool:
     row = state.volumes.get(volume)
     if row is None or explain_suspension(state) or get_schedule(state, row.namespace) == OFF:
         return False
-    return is_covered(state, row.namespace) and not is_excluded(state, row) and is_in_pool(state, volume)
+    return is_covered_by_policy(state, row.namespace) and not is_excluded(state, row) and is_in_pool(state, volume)
 
 
 def is_removed(state: State, stack: str) -> bool:
@@ -161,12 +161,12 @@ def is_removed(state: State, stack: str) -> bool:
     return had_workloads and not list_workloads(state, stack)
 
 
-def compute_due_s(state: State, stack: str, now_s: float) -> float:
+def compute_next_backup_s(state: State, stack: str, now_s: float) -> float:
     """Return the Unix time of the stack's next automatic backup, or infinity if there will be none."""
     policy, row, schedule = state.backup_policy, get_stack_backup(state, stack), get_schedule(state, stack)
     if policy is None or state.is_rehearsal or schedule == OFF or is_removed(state, stack):
         return math.inf
-    volumes, last = list_captured_volumes(state, stack), row.last
+    volumes, last = list_volumes_to_back_up(state, stack), row.last
     if last is None:
         created = [*(each.created_at_s for each in volumes), *(w.created_at_s for w in list_workloads(state, stack))]
         first_s = max(policy.created_at_s, min(created, default=math.inf) + FIRST_DELAY_S)
@@ -206,7 +206,7 @@ def explain_suspension(state: State) -> str:
     return NO_POLICY if state.backup_policy is None else ""
 
 
-def explain_exposure(state: State) -> str:
+def explain_exposed_repository(state: State) -> str:
     """Return why the cluster's keys must not be uploaded to the backup repository, or "" if they may be."""
     if (policy := state.backup_policy) is None or not policy.exposed_to:
         return ""
@@ -258,7 +258,7 @@ def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iter
     for path in sorted(paths.difference(settings.exclude)):
         if not f"{path}/".startswith(_SYSTEM_PATHS) and normalize_path(path) not in settings.included:
             yield path, advice
-    for path, nodes in map_mounted(state, stack).items() if settings.include else ():
+    for path, nodes in map_host_paths_to_nodes(state, stack).items() if settings.include else ():
         if path in settings.included and len(nodes) > 1:
             yield path, "several nodes use it, and only one is backed up"
 
@@ -270,7 +270,7 @@ def map_unprotected(state: State, stack: str, now_s: float) -> dict[str, str]:
         short(volume.name): PENDING
         if any(not each.spec.suspended for each in state.list_backup_schedules(volume.name))
         else reason
-        for volume in list_captured_volumes(state, stack)
+        for volume in list_volumes_to_back_up(state, stack)
         if not has_backup(state, volume)
     }
     row = get_stack_backup(state, stack)

@@ -12,8 +12,8 @@ from consensus.log.features import PARTIAL_UNDO, UNDO
 from consensus.model.copy_record import DumpLoad, KeptCopy
 from consensus.model.namespace import format_for_command
 from consensus.model.node import ConditionKind
-from consensus.model.quantity import duration_text
-from consensus.model.setting import section_of
+from consensus.model.quantity import format_duration
+from consensus.model.setting import read_settings_section
 from consensus.model.volume import Volume
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.backups.restores import find_newest_restore
@@ -34,39 +34,43 @@ The same limit applies separately to the copies kept for undoing deploys of a pr
 """
 
 
-def can_undo(state: State) -> bool:
+def supports_undo(state: State) -> bool:
     """Return whether the cluster keeps data for an undo, which it does once all nodes are upgraded."""
     return state.feature_level >= UNDO
 
 
-def can_keep_partial(state: State) -> bool:
+def supports_partial_undo(state: State) -> bool:
     """Return whether a deploy of a project folder may keep only the replaced files for an undo, not a full copy."""
     return state.feature_level >= PARTIAL_UNDO
 
 
-def get_undo_s(state: State) -> float:
+def get_undo_retention_s(state: State) -> float:
     """Return for how many seconds replaced data is kept."""
-    return section_of(state.settings, VolumeSettings).undo_s
+    return read_settings_section(state.settings, VolumeSettings).undo_s
 
 
-def find_undo(state: State, volume: Volume) -> KeptCopy | None:
+def find_undo_copy(state: State, volume: Volume) -> KeptCopy | None:
     """Return the copy that `volume undo` would restore, or None."""
     ranked = {copy.undo.index: copy for copy in list_kept_copies(state, volume) if copy.undo and copy.undo.index}
     return ranked[max(ranked)] if ranked else None
 
 
-def find_load(state: State, volume: Volume) -> DumpLoad | None:
+def find_dump_load(state: State, volume: Volume) -> DumpLoad | None:
     """Return the dump that is being loaded into the volume."""
     copy = find_live_copy(state, volume.name, volume.node_id)
     return None if copy is None else copy.load
 
 
-def compute_end_s(state: State, copy: KeptCopy) -> float:
+def compute_expiry_s(state: State, copy: KeptCopy) -> float:
     """Return the latest Unix time at which the copy expires, or infinity if it never does."""
-    return copy.kept_at_s + get_undo_s(state) if copy.expires and not _is_last_of_line(state, copy) else math.inf
+    return (
+        copy.kept_at_s + get_undo_retention_s(state)
+        if copy.expires and not _is_last_copy_of_lineage(state, copy)
+        else math.inf
+    )
 
 
-def _is_last_of_line(state: State, copy: KeptCopy) -> bool:
+def _is_last_copy_of_lineage(state: State, copy: KeptCopy) -> bool:
     """Return whether the data that replaced this copy in a failover has since been deleted, reset or replaced."""
     return copy.base is not None and all(live.line != copy.base.line for live in list_live_copies(state, copy.volume))
 
@@ -80,7 +84,7 @@ def may_expire(state: State, copy: KeptCopy) -> bool:
     restore = find_newest_restore(state, copy.namespace)
     if restore is not None and (restore.lacks_data or not restore.status.is_final):
         return False
-    if _is_last_of_line(state, copy):
+    if _is_last_copy_of_lineage(state, copy):
         return False
     if not copy.expires or volume is None:
         return copy.expires
@@ -120,13 +124,13 @@ def list_surplus(state: State) -> list[KeptCopy]:
 
 def describe_retention(state: State, volume: Volume) -> str:
     """Describe how long the volume's replaced data is kept, and how to get it back."""
-    if not can_undo(state):
+    if not supports_undo(state):
         return f"until you delete it, as a copy that `hivemind volume kept ls -n {volume.namespace}` lists"
     command = f"hivemind volume undo {format_for_command(volume.name, volume.namespace)}"
-    return f"for {duration_text(get_undo_s(state))}: `{command}` brings it back"
+    return f"for {format_duration(get_undo_retention_s(state))}: `{command}` brings it back"
 
 
-def describe_partial(copy: KeptCopy) -> str:
+def describe_partial_copy(copy: KeptCopy) -> str:
     """Explain why a partial copy cannot become a volume's data, and what to do instead."""
     return (
         f"kept copy {copy.id} has only the files that {copy.undo and copy.undo.cause} replaced: put them back with"

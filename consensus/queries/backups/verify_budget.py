@@ -38,10 +38,14 @@ class DownloadPlan(Struct, frozen=True):
 def plan_downloads(state: State, settings: PolicySettings, now_s: float) -> DownloadPlan:
     if settings.verify_schedule == OFF:
         return DownloadPlan()
-    period_s = _measure_period_s(settings, now_s)
+    period_s = _average_test_interval_s(settings, now_s)
     tested = (row for row in state.stack_backups.values() if get_schedule(state, row.stack) != OFF)
-    sizes, rounds = sorted(filter(None, map(_estimate_bytes, tested))), math.ceil(_MONTH_S / period_s)
-    limit = max(1, _find_limit(sizes, settings.verify_budget_bytes // rounds)) if settings.verify_budget_bytes else None
+    sizes, rounds = sorted(filter(None, map(_estimate_download_bytes, tested))), math.ceil(_MONTH_S / period_s)
+    limit = (
+        max(1, _compute_fair_share_bytes(sizes, settings.verify_budget_bytes // rounds))
+        if settings.verify_budget_bytes
+        else None
+    )
     parts = math.ceil(sizes[-1] / limit) if sizes and limit else 1
     monthly_bytes = rounds * sum(min(each, limit or each) for each in sizes)
     return DownloadPlan(limit, period_s, monthly_bytes, math.ceil(round(parts * period_s / _DAY_S, 1)))
@@ -59,13 +63,13 @@ def compute_limit_bytes(state: State, row: StackBackup, now_s: float) -> int | N
     return int(plan.limit_bytes * min(1.0, max(0.0, now_s - tests.ended_at_s) / plan.period_s))
 
 
-def _estimate_bytes(row: StackBackup) -> int:
+def _estimate_download_bytes(row: StackBackup) -> int:
     if row.last_good is None:
         return 0
     return row.tests.total_bytes or row.last_good.report.size_bytes
 
 
-def _find_limit(ascending: list[int], left_bytes: int) -> int:
+def _compute_fair_share_bytes(ascending: list[int], left_bytes: int) -> int:
     for position, size in enumerate(ascending):
         if size > (share := left_bytes // (len(ascending) - position)):
             return share
@@ -74,7 +78,7 @@ def _find_limit(ascending: list[int], left_bytes: int) -> int:
     return max(ascending, default=0) + left_bytes // max(1, len(ascending))
 
 
-def _measure_period_s(settings: PolicySettings, now_s: float) -> float:
+def _average_test_interval_s(settings: PolicySettings, now_s: float) -> float:
     first_s = last_s = next_due_s(settings.verify_schedule, settings.time_zone, now_s)
     for count in range(1, _MAX_COUNTED + 1):
         if (

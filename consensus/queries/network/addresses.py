@@ -9,7 +9,7 @@ from consensus.outcomes import Refusal, conflict, invalid
 from consensus.store.state import State
 
 
-def list_candidates(state: State, address: FloatingAddress) -> list[Node]:
+def list_candidate_nodes(state: State, address: FloatingAddress) -> list[Node]:
     """Return the nodes that match the address's node selector, regardless of status, sorted by id."""
     if address.suspended:
         return []
@@ -28,7 +28,7 @@ def list_transferable_addresses(state: State, node_id: str) -> list[FloatingAddr
         row
         for _, row in sorted(state.addresses.items())
         if row.assigned_to == node_id
-        if any(node.id != node_id and _can_take_over(node) for node in list_candidates(state, row))
+        if any(node.id != node_id and _can_take_over(node) for node in list_candidate_nodes(state, row))
     ]
 
 

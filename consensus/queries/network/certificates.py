@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import AUTO, OFF, HttpRoute, wildcard_of
 from consensus.model.namespace import DEFAULT, short, split
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.network.domains import get_api_domain
 from consensus.store import lookups
 from consensus.store.names import find_key
@@ -67,13 +67,15 @@ class CertificateIndex:
 
         The arguments are the same as for `find_uploaded`.
         """
-        return self.find_uploaded(namespace, domain, tls) or (self.find_obtained(domain) if tls == AUTO else None)
+        return self.find_uploaded(namespace, domain, tls) or (
+            self.find_auto_certificate(domain) if tls == AUTO else None
+        )
 
-    def find_api_key(self, domain: str) -> str | None:
+    def find_api_certificate(self, domain: str) -> str | None:
         """Return the key of the certificate for the dashboard and the API at `domain`. It may not be issued yet."""
-        return self._named.get((DEFAULT, domain)) or self.find_obtained(domain)
+        return self._named.get((DEFAULT, domain)) or self.find_auto_certificate(domain)
 
-    def find_obtained(self, domain: str) -> str | None:
+    def find_auto_certificate(self, domain: str) -> str | None:
         """Return the key of the certificate that the leader obtains for `domain`."""
         return self._obtained.get(domain)
 
@@ -93,7 +95,9 @@ def _get_expiry_s(row: Certificate) -> float:
 def exists(state: State, namespace: str, tls: str) -> bool:
     """Return whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
     given, name = split(tls)
-    key = find_key(map_namespaces(state, "certificates"), namespace, name) if given in (None, namespace) else None
+    key = (
+        find_key(make_namespace_lookup(state, "certificates"), namespace, name) if given in (None, namespace) else None
+    )
     return key is not None and state.certificates[key].source == "uploaded"
 
 
@@ -109,7 +113,9 @@ def map_desired_domains(state: State, choice: CertificateIndex) -> Mapping[str, 
             is_auto = any(route.tls == AUTO for route in _find_routes(state, app, domain))
             if is_auto and choice.find_uploaded(namespace, domain, AUTO) is None:
                 domains.setdefault(domain, namespace)
-    if (own := get_api_domain(state)) is not None and choice.find_api_key(own) == choice.find_obtained(own):
+    if (own := get_api_domain(state)) is not None and choice.find_api_certificate(own) == choice.find_auto_certificate(
+        own
+    ):
         domains[own] = DEFAULT
     return domains
 
@@ -123,7 +129,7 @@ def list_used_keys(state: State, choice: CertificateIndex) -> frozenset[str]:
         for route in _find_routes(state, app, domain)
     ]
     if (own := get_api_domain(state)) is not None:
-        keys.append(choice.find_api_key(own))
+        keys.append(choice.find_api_certificate(own))
     return frozenset(key for key in keys if key is not None)
 
 
@@ -148,7 +154,7 @@ def list_dependents(state: State, row: Certificate) -> list[str]:
     }
     if (own := get_api_domain(state)) is not None:
         choice = make_certificate_index(state, own, [])
-        if row.name == choice.find_api_key(own) == choice.find_obtained(own):
+        if row.name == choice.find_api_certificate(own) == choice.find_auto_certificate(own):
             found.add("the dashboard and the API")
     return sorted(found)
 

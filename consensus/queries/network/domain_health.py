@@ -24,7 +24,9 @@ def list_domain_problems(state: State, domain: str) -> list[Trouble]:
 
     def is_current(trouble: Trouble) -> bool:
         node, app = state.nodes.get(trouble.node_id), state.apps.get(trouble.app)
-        return node is not None and node.holds_tasks and app is not None and is_expected_to_respond(state, app, domain)
+        return (
+            node is not None and node.has_live_tasks and app is not None and is_expected_to_respond(state, app, domain)
+        )
 
     troubles = filter(is_current, () if row is None else row.troubles)
     return sorted(troubles, key=lambda each: (each.is_slow, each.path, each.node_id))
@@ -71,7 +73,7 @@ def map_running_deployments(state: State) -> dict[str, list[Deployment]]:
     return found
 
 
-def may_be_blamed(state: State, deployment: Deployment, routed_app: str) -> bool:
+def may_have_caused_errors(state: State, deployment: Deployment, routed_app: str) -> bool:
     """Return whether new errors on a route of `routed_app` count against a deployment in the same project.
 
     An app that writes to volumes is never rolled back for another app's errors, because it may be a database that is

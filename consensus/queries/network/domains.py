@@ -14,7 +14,7 @@ from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.http_route import WILDCARD, HttpRoute, wildcard_of
 from consensus.model.legacy_messages import read_domain_problems
 from consensus.model.node import ConditionKind, Node, NodeStatus
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -32,7 +32,7 @@ def has_domains(state: State) -> bool:
 
 def get_domain_ports(state: State) -> tuple[int, int]:
     """Return the (HTTP, HTTPS) ports on which every node serves domains."""
-    settings = section_of(state.settings, DomainSettings)
+    settings = read_settings_section(state.settings, DomainSettings)
     return settings.http_port, settings.https_port
 
 
@@ -62,7 +62,7 @@ def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | 
     return next(owners, None)
 
 
-def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
+def belongs_to_other_tenant(state: State, domain: str, namespace: str) -> bool:
     """Return whether `domain` belongs to a tenant other than the tenant of `namespace`."""
     if not state.tenants:
         return False
@@ -74,7 +74,7 @@ def is_of_another_tenant(state: State, domain: str, namespace: str) -> bool:
     return False
 
 
-def takes_from_others(state: State, route: HttpRoute, own: Set[str]) -> bool:
+def would_hijack_route(state: State, route: HttpRoute, own: Set[str]) -> bool:
     """Return whether `route` would take over a domain or path from a namespace that is not in `own`.
 
     On a domain that several namespaces share, each namespace owns the paths below its routes.

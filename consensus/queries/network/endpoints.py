@@ -38,30 +38,30 @@ def has_stable_address(state: State, service: Service) -> bool:
     return bool(service.virtual_ip) and not service.endpoints and find_endpoint_mode(state, service) == "vip"
 
 
-def is_named_as_in_docker(state: State, spec: AppSpec, service: str) -> bool:
+def resolves_before_ready(state: State, spec: AppSpec, service: str) -> bool:
     """Return whether the name of `service` resolves to replicas of `spec` as soon as they start, as in Docker.
 
     Otherwise it resolves to them only while they are ready to serve.
     """
-    is_asked = spec.own_endpoint_mode is not None and spec.find_virtual_service(service) is None
+    is_asked = spec.effective_endpoint_mode is not None and spec.find_virtual_service(service) is None
     return is_asked and state.feature_level >= STABLE_ADDRESSES
 
 
 def is_reached_at_own_nodes(state: State, app: App) -> bool:
     """Return whether the app or its services publish a port in `host` mode, only on nodes with its replicas."""
     services = (state.services[name] for name in app.service_names if name in state.services)
-    return app.spec.has_host_mode or any(port.mode == "host" for service in services for port in service.ports)
+    return app.spec.has_host_mode_port or any(port.mode == "host" for service in services for port in service.ports)
 
 
 def is_endpoint(state: State, task: Task, service: str) -> bool:
     """Return whether a replica is ready for `service`, or is running and the service includes unready replicas."""
-    if state.takes_traffic(task, service) or _is_finishing(state, task):
+    if state.takes_traffic(task, service) or _is_draining_dependency(state, task):
         return True
     virtual = state.apps[task.app].spec.find_virtual_service(service)
     return virtual is not None and virtual.includes_unready and task.wanted and _is_running(state, task)
 
 
-def list_receivers(state: State, service: Service) -> list[Task]:
+def list_traffic_targets(state: State, service: Service) -> list[Task]:
     """Return the replicas that receive connections to the name of `service`.
 
     Normally these are the serving replicas. If there are none, running replicas are used, as in docker compose, because
@@ -73,31 +73,31 @@ def list_receivers(state: State, service: Service) -> list[Task]:
     serving = [task for task in tasks if is_endpoint(state, task, service.name)]
     if serving or service.health_check is not None:
         return serving
-    running = [task for task in tasks if _may_stand_in(state, task, service.name)]
+    running = [task for task in tasks if _may_be_fallback_target(state, task, service.name)]
     return [task for task in running if task.wanted] or running
 
 
-def _is_finishing(state: State, task: Task) -> bool:
+def _is_draining_dependency(state: State, task: Task) -> bool:
     """Return whether the task is a dependency's last replica and is being replaced.
 
     The task stays an endpoint, because dependent apps may need it to finish their requests in progress.
     """
-    if task.wanted or task.serving_since_s is None or not state.get_members(lookups.APPS_BY_DEPENDENCY, task.app):
+    if task.wanted or task.serving_since_s is None or not state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, task.app):
         return False
     node = state.nodes.get(task.node_id or "")
-    is_up = (task.status.serves or task.status.state is TaskState.STOPPING) and node is not None and node.holds_tasks
+    is_up = (task.status.serves or task.status.state is TaskState.STOPPING) and node is not None and node.has_live_tasks
     is_replaced = any(other.wanted and _is_running(state, other) for other in state.list_app_tasks(task.app))
     return is_up and not is_replaced and state.apps[task.app].spec.replicas > 0
 
 
 def _is_running(state: State, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
-    is_up = task.status.state is TaskState.RUNNING and node is not None and node.holds_tasks
+    is_up = task.status.state is TaskState.RUNNING and node is not None and node.has_live_tasks
     return is_up and not state.is_on_standby(task)
 
 
-def _may_stand_in(state: State, task: Task, service: str) -> bool:
+def _may_be_fallback_target(state: State, task: Task, service: str) -> bool:
     if not _is_running(state, task):
         return False
     is_guarded = state.specs[task.app, task.revision].readiness_check is not None
-    return not is_guarded and is_named_as_in_docker(state, state.apps[task.app].spec, service)
+    return not is_guarded and resolves_before_ready(state, state.apps[task.app].spec, service)

@@ -13,7 +13,7 @@ from consensus.model.app import App
 from consensus.model.task import Health, Task
 from consensus.model.wait import AwaitsApps
 from consensus.queries.apps.dependencies import is_stopped
-from consensus.queries.apps.lost_replicas import is_on_lost_node, omit_superseded
+from consensus.queries.apps.lost_replicas import is_on_lost_node, omit_superseded_replicas
 from consensus.queries.volumes.volume_groups import has_lost_writer, list_task_groups, predict_failover_problem
 from consensus.store import lookups
 from consensus.store.state import State
@@ -31,34 +31,34 @@ def assess_availability(state: State, app: App) -> Availability:
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
     if any(state.takes_traffic(task) and not _is_failing_over(state, task) for task in tasks):
         return Availability.SERVING
-    if is_switched_off(state, app):
+    if is_stopped_or_suspended(state, app):
         return Availability.DOWN
     # Without any task, the leader is about to create the successor.
-    if not tasks or any(_is_expected_to_serve(state, app, task) for task in omit_superseded(state, tasks)):
+    if not tasks or any(_is_expected_to_serve(state, app, task) for task in omit_superseded_replicas(state, tasks)):
         return Availability.INTERRUPTED
     return Availability.DOWN
 
 
-def is_switched_off(state: State, app: App) -> bool:
+def is_stopped_or_suspended(state: State, app: App) -> bool:
     return is_stopped(state, app) or state.is_suspended(app.spec.namespace)
 
 
 def list_dependencies(state: State, app: App) -> list[App]:
     """Return the services that the app needs while it runs, directly or transitively."""
-    return _walk(state, app, _list_needed)
+    return _walk(state, app, _list_direct_dependencies)
 
 
 def list_dependents(state: State, app: App) -> list[App]:
     """Return the apps that need this app while they run, directly or transitively."""
 
     def list_direct(needed: App) -> Iterable[str]:
-        names = state.get_members(lookups.APPS_BY_DEPENDENCY, needed.name)
-        return (name for name in names if needed.name in _list_needed(state.apps[name]))
+        names = state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, needed.name)
+        return (name for name in names if needed.name in _list_direct_dependencies(state.apps[name]))
 
     return _walk(state, app, list_direct)
 
 
-def _list_needed(app: App) -> list[str]:
+def _list_direct_dependencies(app: App) -> list[str]:
     return [each.app for each in app.spec.depends_on if each.condition != "completed"]
 
 
@@ -85,7 +85,7 @@ def _is_expected_to_serve(state: State, app: App, task: Task) -> bool:
         return not any(predict_failover_problem(state, group) for group in lost)
     if is_on_lost_node(state, task):
         return task.serving
-    if task.is_recycling:
+    if task.is_restarting_cleanly:
         return True
     is_first = task.created_at_s == app.created_at_s and task.first_served_at_s is None
     is_withdrawn = task.health is Health.UNREADY and task.first_served_at_s is not None
@@ -99,7 +99,7 @@ def _is_expected_to_serve(state: State, app: App, task: Task) -> bool:
 
 def _may_come_up(state: State, name: str) -> bool:
     app = state.apps.get(name)
-    if app is None or is_switched_off(state, app):
+    if app is None or is_stopped_or_suspended(state, app):
         return False
     tasks = [task for task in state.list_app_tasks(name) if task.wanted]
     return not tasks or any(task.serving or task.has_completed or not task.failing for task in tasks)

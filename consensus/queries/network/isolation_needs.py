@@ -31,7 +31,7 @@ def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
     return isolation is not None and (isolation.restricts or _is_selected(state, app, spec))
 
 
-def name_guard(state: State, owner: str, spec: AppSpec) -> str:
+def describe_isolation_rule(state: State, owner: str, spec: AppSpec) -> str:
     """Return a description of one isolation requirement (guard) of the tasks of `owner` with `spec`, or ""."""
     if state.clones and spec.namespace in state.clones:
         return _CLONE
@@ -46,13 +46,15 @@ def name_guard(state: State, owner: str, spec: AppSpec) -> str:
     return "its network policy" if _is_selected(state, owner, spec) else ""
 
 
-def name_required_guard(state: State, owner: str, spec: AppSpec) -> str:
-    """Like `name_guard`, but return "" if the tasks are exempt because an older version ran them without isolation."""
-    guard = name_guard(state, owner, spec)
+def describe_required_isolation(state: State, owner: str, spec: AppSpec) -> str:
+    """Like `describe_isolation_rule`, but return "" if the tasks are exempt because an older version ran them without
+    isolation.
+    """
+    guard = describe_isolation_rule(state, owner, spec)
     return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt(state, owner) else guard
 
 
-def name_bypass(state: State, spec: AppSpec) -> str:
+def describe_isolation_bypass(state: State, spec: AppSpec) -> str:
     """Return the setting with which `spec` would escape the isolation of a clone or a dry run, or "" if none."""
     if not (state.is_rehearsal or spec.namespace in state.clones):
         return ""
@@ -62,17 +64,19 @@ def name_bypass(state: State, spec: AppSpec) -> str:
     return next((f"the writable network volume {short(each.name)}" for each in written if each.is_remote), "")
 
 
-def accepts_unguarded(node: Node, namespace: str) -> bool:
+def allows_unisolated_workloads(node: Node, namespace: str) -> bool:
     """Return whether an admin allows the workloads of `namespace` on this node even if it cannot isolate them."""
     namespaces = node.all_labels.get(UNGUARDED_LABEL, "").replace(",", "+").split("+")
     return namespace in namespaces or "*" in namespaces
 
 
-def may_run_on(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
+def isolation_allows_node(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
     """Return whether isolation requirements allow the tasks of `owner` with `spec` to be placed on the node."""
-    if (node.filters_packets and not name_bypass(state, spec)) or not name_required_guard(state, owner, spec):
+    if (node.filters_packets and not describe_isolation_bypass(state, spec)) or not describe_required_isolation(
+        state, owner, spec
+    ):
         return True
-    return state.feature_level >= GUARDED_PLACEMENT and accepts_unguarded(node, spec.namespace)
+    return state.feature_level >= GUARDED_PLACEMENT and allows_unisolated_workloads(node, spec.namespace)
 
 
 def find_unguarded(state: State) -> dict[str, float]:
@@ -85,7 +89,7 @@ def find_unguarded(state: State) -> dict[str, float]:
     found = {}
     for (owner, _), spec in state.specs.items() if bare else ():
         row = state.apps.get(owner) or state.jobs.get(owner)
-        if row is not None and name_guard(state, owner, spec) not in ("", _TENANT):
+        if row is not None and describe_isolation_rule(state, owner, spec) not in ("", _TENANT):
             nodes = {task.node_id for task in state.list_app_tasks(owner) if task.node_id is not None}
             if not nodes or nodes & bare:
                 found[owner] = row.created_at_s

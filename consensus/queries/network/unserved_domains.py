@@ -9,9 +9,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.namespace import short
 from consensus.model.stack_rendering import Rendering, Unapplied
-from consensus.queries.apps.dependencies import must_complete
+from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row, list_retained_specs
+from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row_by_name, list_retained_specs
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.store import lookups
 from consensus.store.state import State
@@ -30,7 +30,7 @@ def list_unserved_domains(state: State, stack: str) -> list[Unapplied]:
         in_files = {route.key for route in base.routes} if (base := rendering.source.apps.get(name)) else set()
         saved = (route for route in spec.routes if route.key not in in_files)
         found.update(Unapplied(kind="domain", service=name, name=_name(route)) for route in saved)
-    apps = (state.apps[key] for key in state.get_members(lookups.APPS_BY_STACK, stack))
+    apps = (state.apps[key] for key in state.get_indexed_keys(lookups.APPS_BY_STACK, stack))
     served = {_name(route) for app in apps for route in app.spec.routes} if found else set()
     return sorted(each for each in found if each.name not in served)
 
@@ -38,18 +38,18 @@ def list_unserved_domains(state: State, stack: str) -> list[Unapplied]:
 def explain_unserved_domain(state: State, stack: str, domain: Unapplied) -> str:
     """Return why a saved domain is not served, with the commands that serve it or remove it."""
     rendering, service = find_rendering(state, stack) or Rendering(), domain.service
-    own, subject = find_row(state, "apps", stack, service), f"the saved domain {domain.name} is not served"
+    own, subject = find_row_by_name(state, "apps", stack, service), f"the saved domain {domain.name} is not served"
     if own is None and service in rendering.apps:
-        return f"{subject}, because {service} was deleted manually; {name_deploy_command(state, stack)} restores it"
+        return f"{subject}, because {service} was deleted manually; {suggest_deploy_command(state, stack)} restores it"
     fixes = [f"`hivemind domain rm {quote(domain.name)} {service} -n {stack}` removes it"]
-    if (target := own or _choose_successor(state, stack, rendering)) is not None:
+    if (target := own or _guess_renamed_app(state, stack, rendering)) is not None:
         route, name = quote(domain.name + _choose_port(state, target.spec, domain)), short(target.name)
         fixes.insert(0, f"`hivemind domain add {route} {name} -n {stack} --save` serves it from {name}")
     cause = f"there is no service {service}" if own is None else f"it was removed from {service} manually"
     return f"{subject}, because {cause}; {', or '.join(fixes)}"
 
 
-def name_deploy_command(state: State, stack: str) -> str:
+def suggest_deploy_command(state: State, stack: str) -> str:
     """Return the command that deploys the stack's newest files with all its settings."""
     if find_stack_pipeline(state, stack) is not None:
         return f"`hivemind pipeline trigger {stack} -n {stack}`"
@@ -59,12 +59,12 @@ def name_deploy_command(state: State, stack: str) -> str:
     return f"`hivemind stack deploy {stack}` in the project's directory"
 
 
-def _choose_successor(state: State, stack: str, rendering: Rendering) -> App | None:
+def _guess_renamed_app(state: State, stack: str, rendering: Rendering) -> App | None:
     """Return the app in the stack's files that most likely replaces a renamed app, or None."""
-    apps = [app for name in sorted(rendering.source.apps) if (app := find_row(state, "apps", stack, name))]
+    apps = [app for name in sorted(rendering.source.apps) if (app := find_row_by_name(state, "apps", stack, name))]
     awaited = {each.app for app in apps for each in app.spec.depends_on}
     stores = {app.name for app in apps if app.spec.database or (app.name in awaited and app.spec.all_volumes)}
-    servers = (app for app in apps if app.name not in stores and not must_complete(state, app))
+    servers = (app for app in apps if app.name not in stores and not is_completion_awaited(state, app))
     return min(servers, key=lambda app: (-app.created_at_s, not app.spec.ports), default=None)
 
 
@@ -74,7 +74,7 @@ def _choose_port(state: State, target: AppSpec, domain: Unapplied) -> str:
     if len(ports) == 1:
         return ""
     specs = (spec for spec in list_retained_specs(state, target.namespace) if isinstance(spec, AppSpec))
-    earlier = [spec.port_of(route) for spec in specs for route in spec.routes if _name(route) == domain.name]
+    earlier = [spec.find_route_port(route) for spec in specs for route in spec.routes if _name(route) == domain.name]
     fitting = (port for port in reversed(earlier) if port is not None and (port in ports or not ports))
     return f"={next(fitting, ports[0] if ports else _HTTP_PORT)}"
 

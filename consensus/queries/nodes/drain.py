@@ -12,7 +12,7 @@ from consensus.model.app import App
 from consensus.model.node import Node
 from consensus.model.operation import Activity, Step
 from consensus.model.task import Task, TaskState
-from consensus.queries.apps.lost_replicas import omit_superseded
+from consensus.queries.apps.lost_replicas import omit_superseded_replicas
 from consensus.queries.network.addresses import list_transferable_addresses
 from consensus.queries.nodes.stranded import describe_stranded
 from consensus.queries.stacks import migrations
@@ -27,9 +27,9 @@ from consensus.queries.volumes.volume_groups import list_task_groups
 from consensus.queries.volumes.volume_moves import (
     explain_initializing,
     explain_move,
-    find_carrying_group,
-    follows_drain,
-    list_holds,
+    find_group_moving_task,
+    list_drain_blockers,
+    moves_on_drain,
 )
 from consensus.queries.volumes.writers import list_single_writer_volumes
 from consensus.store.state import State
@@ -68,25 +68,25 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
     if not node.draining:
         return None
     tasks = sorted(state.list_unfinished_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
-    remaining = [_explain_remaining(state, task) for task in tasks]
+    remaining = [_explain_remaining_task(state, task) for task in tasks]
     mounted = {name for task in tasks for group in list_task_groups(state, task) for name in group.keys}
     remaining += [
         DrainItem("", "", hold.message, hold.blocked, hold.pinned, hold.volume)
-        for hold in list_holds(state, node.id)
+        for hold in list_drain_blockers(state, node.id)
         if hold.volume not in mounted
     ]
     groups = (group for _, group in sorted(state.volume_groups.items()) if group.writer == node.id and group.handover)
-    named = [find_move_conflict(state, group) for group in groups if follows_drain(state, group)]
+    named = [find_move_conflict(state, group) for group in groups if moves_on_drain(state, group)]
     for claim in list_node_conflicts(state, Step.DRAIN, node.id):
         is_here = any(task.app == claim.id for task in tasks)
         if not is_here and claim not in named:
             volume = min(claim.scope.volumes, default="")
             remaining.append(DrainItem("", "", describe_wait(claim), volume=volume, stack=claim.stack))
-    remaining += [_explain_address(state, row) for row in list_transferable_addresses(state, node.id)]
+    remaining += [_explain_remaining_address(state, row) for row in list_transferable_addresses(state, node.id)]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
 
-def count_available(state: State, app: App) -> int:
+def count_serving_replicas(state: State, app: App) -> int:
     """Return the number of the app's replica slots that are serving."""
     serving = (task for task in state.list_app_tasks(app.name) if task.wanted and state.serves(task))
     return len({task.slot for task in serving if not state.is_on_standby(task)})
@@ -98,8 +98,8 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
     Such successors block the drain, but are not a failure of their app. Replicas on lost nodes are also omitted if
     their successor is listed.
     """
-    tasks = omit_superseded(state, tasks)
-    draining = {node.id for node in state.nodes.values() if node.draining and node.holds_tasks}
+    tasks = omit_superseded_replicas(state, tasks)
+    draining = {node.id for node in state.nodes.values() if node.draining and node.has_live_tasks}
     served = {(task.app, task.slot, task.revision) for task in tasks if task.node_id in draining and task.serving}
     return [task for task in tasks if task.node_id is not None or (task.app, task.slot, task.revision) not in served]
 
@@ -136,16 +136,16 @@ def waits_for_handover(state: State, app: App, task: Task) -> bool:
 
     A restart or rollout of the app still replaces such a task.
     """
-    return not app.rollout and task.generation == app.generation and find_carrying_group(state, task) is not None
+    return not app.rollout and task.generation == app.generation and find_group_moving_task(state, task) is not None
 
 
 def awaits_migration(state: State, app: App, task: Task) -> bool:
     """Return whether a drain lets the task run to completion because it is a data migration."""
     node = state.nodes.get(task.node_id or "")
-    return node is not None and node.draining and migrations.is_unfinished(state, app, task)
+    return node is not None and node.draining and migrations.is_unfinished_migration(state, app, task)
 
 
-def outlasts_drain(state: State, task: Task) -> bool:
+def may_finish_during_drain(state: State, task: Task) -> bool:
     """Return whether a drain lets the task finish because it is a hook or one-off job that may migrate data."""
     node = state.nodes.get(task.node_id or "")
     if node is None or not node.draining or node.evacuated or task.status.state < TaskState.PREPARING:
@@ -153,27 +153,27 @@ def outlasts_drain(state: State, task: Task) -> bool:
     return bool(task.run) and is_migration_task(state, task)
 
 
-def _stays_for_data(state: State, app: App, task: Task) -> bool:
+def _stays_without_successor(state: State, app: App, task: Task) -> bool:
     """Return whether a drain leaves the task running if its successor finds no node."""
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
         return False
-    return task.status.state is TaskState.RUNNING and count_available(state, app) <= app.spec.min_available_count
+    return task.status.state is TaskState.RUNNING and count_serving_replicas(state, app) <= app.spec.min_available_count
 
 
-def _explain_address(state: State, row: FloatingAddress) -> DrainItem:
-    alert = state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(row.address))
+def _explain_remaining_address(state: State, row: FloatingAddress) -> DrainItem:
+    alert = state.alerts.get(AlertKind.ADDRESS_STUCK.get_lifecycle_id(row.address))
     message = f"floating address {row.address} is moving" if alert is None else alert.message
     return DrainItem("", "", message, blocked=alert is not None, address=row.address)
 
 
-def _explain_remaining(state: State, task: Task) -> DrainItem:
+def _explain_remaining_task(state: State, task: Task) -> DrainItem:
     if not task.wanted:
         return DrainItem(task.id, task.app, "stops")
-    if (group := find_carrying_group(state, task)) is not None:
+    if (group := find_group_moving_task(state, task)) is not None:
         hold = explain_move(state, group)
         return DrainItem(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
     app = state.apps.get(task.app)
-    if (app is not None and awaits_migration(state, app, task)) or outlasts_drain(state, task):
+    if (app is not None and awaits_migration(state, app, task)) or may_finish_during_drain(state, task):
         stack = state.resolve_spec(task).namespace
         claims = list_claims(state, stack, [Activity.MIGRATION])
         advice = next((f" (`{each.cancel}` ends it)" for each in claims if each.id == task.app), "")
@@ -182,7 +182,7 @@ def _explain_remaining(state: State, task: Task) -> DrainItem:
         return DrainItem(task.id, task.app, f"its deployment {app.rollout} finishes first")
     if state.is_initializing(task):
         return DrainItem(task.id, task.app, explain_initializing(state, task), blocked=task.failing)
-    if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):
+    if app is not None and _stays_without_successor(state, app, task) and (reason := describe_stranded(state, task)):
         return DrainItem(task.id, task.app, reason, blocked=True, pinned=True)
     successors = [
         other
@@ -195,7 +195,7 @@ def _explain_remaining(state: State, task: Task) -> DrainItem:
                 task.id, task.app, f"its replacement fits on no node: {successor.placement_message}", blocked=True
             )
         return DrainItem(task.id, task.app, f"its replacement {successor.id} is not healthy yet")
-    if app is not None and is_held(state, app, task, count_available(state, app)):
+    if app is not None and is_held(state, app, task, count_serving_replicas(state, app)):
         reason = (
             f"it must not run twice and so would stop first, but min_available ({app.spec.min_available}) does not"
             " allow that; more replicas, a lower min_available, or a restart of the app move it"

@@ -38,7 +38,9 @@ def find_reporting_machine(state: State, *, stage: str, text: str, proof: str) -
     return None
 
 
-def plan_progress(state: State, machine: CloudMachine, stage: MachineStage, text: str) -> ReportCloudMachine | None:
+def plan_progress_update(
+    state: State, machine: CloudMachine, stage: MachineStage, text: str
+) -> ReportCloudMachine | None:
     """Return the command that stores a machine's progress report, or None if the report changes nothing."""
     if machine.phase is not MachinePhase.CREATED or machine.node_id:
         return None

@@ -15,9 +15,9 @@ from consensus.model.node import NodeStatus
 from consensus.model.restore import RestoreStatus
 from consensus.model.task import Task
 from consensus.queries.backups.restores import list_open_restores
-from consensus.queries.namespaces import WORKLOADS, map_namespaces
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_open_deploy, find_row
-from consensus.queries.volumes.copy_records import list_active_users
+from consensus.queries.namespaces import WORKLOADS, make_namespace_lookup
+from consensus.queries.stacks.stack_deploys import find_checkpoint, find_open_deploy, find_row_by_name
+from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import list_group_tasks, list_task_groups
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -25,7 +25,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 
-def explain_closed(state: State, node_id: str) -> str:
+def explain_unschedulable_node(state: State, node_id: str) -> str:
     """Return why the node accepts no containers and how to fix that, or "" if it accepts them."""
     node = state.nodes.get(node_id)
     if node is None or node.schedulable:
@@ -37,9 +37,9 @@ def explain_closed(state: State, node_id: str) -> str:
     return f"node {node_id} {cause}"
 
 
-def explain_no_start(state: State, app: str, node_id: str) -> str:
+def explain_start_blocker(state: State, app: str, node_id: str) -> str:
     """Return why the node accepts no new replica of the app, or "" if it does."""
-    if not (reason := explain_closed(state, node_id)):
+    if not (reason := explain_unschedulable_node(state, node_id)):
         return ""
     node = state.nodes[node_id]
     # An operation that began before the drain finishes first.
@@ -48,21 +48,21 @@ def explain_no_start(state: State, app: str, node_id: str) -> str:
     )
 
 
-def explain_no_restart(state: State, volume: str, node_id: str) -> str:
+def explain_restart_blocker(state: State, volume: str, node_id: str) -> str:
     """Return an error if the volume's serving replicas could not restart on the node after stopping, otherwise ""."""
-    if state.feature_level < STARTABLE_SUCCESSORS or not (reason := explain_closed(state, node_id)):
+    if state.feature_level < STARTABLE_SUCCESSORS or not (reason := explain_unschedulable_node(state, node_id)):
         return ""
-    tasks = (task for task in list_active_users(state, volume) if explain_no_start(state, task.app, node_id))
+    tasks = (task for task in list_tasks_using_volume(state, volume) if explain_start_blocker(state, task.app, node_id))
     serving = sorted({short(task.app) for task in tasks if state.serves(task)})
     return f"{', '.join(serving)} would stop and could not start again: {reason}" if serving else ""
 
 
-def map_interrupted(state: State, node_id: str) -> dict[str, str]:
+def map_interrupted_apps(state: State, node_id: str) -> dict[str, str]:
     """Return the apps that operations are changing when a node enters maintenance, for `Node.interrupted`."""
     if state.feature_level < STARTABLE_SUCCESSORS:
         return {}
     is_last = not any(node.schedulable for node in state.nodes.values() if node.id != node_id)
-    found = dict.fromkeys(_list_stopped(state), "")
+    found = dict.fromkeys(_list_operation_stopped_apps(state), "")
     for name in sorted(state.changing_apps):
         if not (rollout := state.apps[name].rollout):
             continue
@@ -73,17 +73,20 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
     return found
 
 
-def _list_stopped(state: State) -> Iterator[str]:
+def _list_operation_stopped_apps(state: State) -> Iterator[str]:
     """Yield the apps that a restore or deploy has stopped, or whose data is being replaced or moved into the pool."""
     for stack in sorted(state.list_terms(lookups.OPEN_DEPLOYS)):
         yield from (
-            find_or_make_key(map_namespaces(state, *WORKLOADS), stack, name) for name in _list_replaced(state, stack)
+            find_or_make_key(make_namespace_lookup(state, *WORKLOADS), stack, name)
+            for name in _list_replaced_apps(state, stack)
         )
     for row in sorted(list_open_restores(state), key=lambda row: row.id):
         if row.status is not RestoreStatus.FETCHING:
             coming: Iterable[str] = () if row.contents is None else row.contents.objects.apps
             names = {*map(short, list_keys(state, "apps", row.stack)), *coming}.difference(row.spared)
-            yield from (find_or_make_key(map_namespaces(state, *WORKLOADS), row.stack, name) for name in sorted(names))
+            yield from (
+                find_or_make_key(make_namespace_lookup(state, *WORKLOADS), row.stack, name) for name in sorted(names)
+            )
     for app, database in sorted(state.databases.items()):
         if database.upgrade is not None and database.upgrade.is_active and not database.upgrade.is_trial:
             yield app
@@ -92,15 +95,15 @@ def _list_stopped(state: State) -> Iterator[str]:
             yield from sorted(task.app for task in list_group_tasks(state, group))
     for _, operation in sorted(state.operations.items()):
         if operation.volume:
-            yield from (task.app for task in list_active_users(state, operation.volume))
+            yield from (task.app for task in list_tasks_using_volume(state, operation.volume))
 
 
-def _list_replaced(state: State, stack: str) -> list[str]:
+def _list_replaced_apps(state: State, stack: str) -> list[str]:
     """Return the apps that a running deploy has deleted, which a rollback would recreate, and their successors."""
     row = find_open_deploy(state, stack)
     checkpoint = None if row is None else find_checkpoint(state, row)
     before = {} if checkpoint is None else checkpoint.before.apps
-    deleted = [name for name, spec in before.items() if spec and find_row(state, "apps", stack, name) is None]
+    deleted = [name for name, spec in before.items() if spec and find_row_by_name(state, "apps", stack, name) is None]
     created = [name for name, spec in before.items() if deleted and spec is None]
     undoing = () if row is None else row.rollback_changes or ()
     return sorted(
@@ -113,9 +116,9 @@ def _list_volume_nodes(state: State, task: Task) -> set[str]:
     return {volume.node_id for volume in volumes if volume is not None and volume.is_bound and volume.node_id}
 
 
-def find_interrupted_node(state: State, task: Task) -> str:
+def find_node_to_resume_on(state: State, task: Task) -> str:
     """Return the node in maintenance that accepts the replica because it can start nowhere else, or ""."""
-    node_ids = state.get_members(lookups.NODES_BY_INTERRUPTED_APP, task.app)
+    node_ids = state.get_indexed_keys(lookups.NODES_BY_INTERRUPTED_APP, task.app)
     if not node_ids or task.run or task.bound_to or (app := state.apps.get(task.app)) is None:
         return ""
     homes = _list_volume_nodes(state, task)

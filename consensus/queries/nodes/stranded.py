@@ -9,7 +9,7 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import Recovery, find_recovery, is_from_backup, suggest_restore
+from consensus.queries.backups.recovery import RecoveryOption, find_recovery, is_known_only_from_backup, suggest_restore
 from consensus.queries.volumes.copy_records import (
     is_lost_or_removed,
     list_kept_copies,
@@ -41,7 +41,7 @@ def describe_stranded(state: State, task: Task) -> str:
     place = f"the data of volume{'s' * (len(volumes) > 1)} {names} is on node {node_id}"
     activate = f"`hivemind node activate {node_id}`"
     is_inactive = node is not None and (node.draining or node.maintenance)
-    if is_lost_or_removed(state, node_id) and _is_taking_over(state, volumes[0]):
+    if is_lost_or_removed(state, node_id) and _is_failover_expected(state, volumes[0]):
         return f"{place}, which is down: a replica on another node is about to take over"
     if node is None or node.status is NodeStatus.LEFT:
         cause, ways = "has left the cluster", ["let that machine join again", *_suggest_recovery(state, task, volumes)]
@@ -61,13 +61,13 @@ def describe_stranded(state: State, task: Task) -> str:
 
 def describe_takeover(state: State, volume: Volume) -> str:
     """Describe how a mirror can take over from the volume's lost node, or return "" if the volume has no mirror."""
-    if _is_taking_over(state, volume):
+    if _is_failover_expected(state, volume):
         return "A replica on another node is about to take over."
-    way = _suggest_copy(state, volume)
+    way = _suggest_mirror_or_kept_copy(state, volume)
     return way and f"Start node {volume.node_id}, or {way}."
 
 
-def _is_taking_over(state: State, volume: Volume) -> bool:
+def _is_failover_expected(state: State, volume: Volume) -> bool:
     """Return whether the leader is expected to promote a mirror without further user action."""
     group = find_group(state, volume.name)
     if group is None or not list_standby_nodes(state, volume):
@@ -75,7 +75,7 @@ def _is_taking_over(state: State, volume: Volume) -> bool:
     return (group.failover is not None and group.failover.ordered) or not predict_failover_problem(state, group)
 
 
-def _suggest_copy(state: State, volume: Volume) -> str:
+def _suggest_mirror_or_kept_copy(state: State, volume: Volume) -> str:
     group = find_group(state, volume.name)
     if group is None or not group.mirrors:
         return ""
@@ -106,7 +106,7 @@ def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> li
 
     The volumes form one group, so a single promotion covers all of them.
     """
-    copied = (way for volume in volumes if (way := _suggest_copy(state, volume)))
+    copied = (way for volume in volumes if (way := _suggest_mirror_or_kept_copy(state, volume)))
     return [next(copied, ""), _suggest_restore(state, [task.app], volumes)]
 
 
@@ -120,12 +120,12 @@ def _suggest_move(state: State, task: Task, volumes: Sequence[Volume]) -> str:
     if all(is_in_pool(state, volume.name) for volume in volumes):
         # Pooled volumes move together, and while their apps keep running.
         return f"move the data to another node with {commands[0]}"
-    return _suggest_steps(state, [task.app], volumes, "move the data to another node", commands)
+    return _suggest_offline_steps(state, [task.app], volumes, "move the data to another node", commands)
 
 
 def suggest_recovery(state: State, volume: Volume) -> str:
     """Return advice on restoring a backup without the volume's node, or "" if no backup is reachable."""
-    if _is_taking_over(state, volume) or _find_reachable(state, volume) is None:
+    if _is_failover_expected(state, volume) or _find_reachable_backup(state, volume) is None:
         return ""
     return _suggest_restore(state, sorted({task.app for task in state.list_volume_users(volume.name)}), [volume])
 
@@ -140,7 +140,7 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
     others: list[str] = []
     notes: list[str] = []
     for volume in volumes:
-        recovery = _find_reachable(state, volume)
+        recovery = _find_reachable_backup(state, volume)
         (files if recovery is None or recovery.kind == "files" else others).append(suggest_restore(volume, recovery))
         if recovery is not None and recovery.kind == "archive":
             shared = f", if other nodes mount {recovery.directory} too" if recovery.directory else ""
@@ -151,22 +151,22 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
     goal = "restore a backup on another node"
     if not files:
         return f"{goal} with {', and '.join(others)}{''.join(notes)}"
-    steps = _suggest_steps(state, apps, volumes, goal, files)
+    steps = _suggest_offline_steps(state, apps, volumes, goal, files)
     return steps and ", then ".join([steps, *others]) + "".join(notes)
 
 
-def _find_reachable(state: State, volume: Volume) -> Recovery | None:
+def _find_reachable_backup(state: State, volume: Volume) -> RecoveryOption | None:
     """Return the best recovery option that works without the volume's node, or None.
 
     Backups in a directory are usually on that node. File backups and dumps in a directory are left out, because the
     user is advised to restore from a backup file instead. A WAL archive cannot be restored from a file, so it is kept
     as an option.
     """
-    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_from_backup(state, volume))
+    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_known_only_from_backup(state, volume))
     return None if recovery is None or (recovery.directory and recovery.kind in ("files", "dump")) else recovery
 
 
-def _suggest_steps(
+def _suggest_offline_steps(
     state: State, apps: Sequence[str], volumes: Sequence[Volume], goal: str, commands: Sequence[str]
 ) -> str:
     """Return advice to stop the apps, run `commands` and start the apps, or "" if the data cannot be copied."""

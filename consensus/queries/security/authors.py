@@ -28,7 +28,7 @@ def find_author_permissions(state: State, row: Versioned, number: int = 0) -> Au
     if (user := state.users.get(version.created_by)) is None:
         # Whether a deleted user had access to nodes is unknown, so it is not assumed.
         return "cluster"
-    grant = grants.of_user(state, user)
+    grant = grants.compute_user_grant(state, user)
     if not grant.reach(CHANGE_NODES).nowhere:
         return "nodes"
     return "cluster" if grant.reach(VIEW_ENV).everywhere else "namespaces"

@@ -10,7 +10,7 @@ from consensus.log.features import CONFINED_WORKLOADS
 from consensus.store.state import State
 
 
-def confines(state: State, reach: frozenset[str] | None) -> bool:
+def should_confine_workload(state: State, reach: frozenset[str] | None) -> bool:
     """Return whether an app or job must be kept off the process engine when a user with this permission scope writes
     it.
 

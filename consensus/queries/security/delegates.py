@@ -19,7 +19,7 @@ from consensus.model.ownership import DelegateKind, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups.dumps import list_node_privileges
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -60,7 +60,7 @@ class Delegate(Struct, frozen=True, kw_only=True):
         return f"{self.kind} {'' if self.namespace is None else f'{self.namespace}/'}{short(self.key)}"
 
 
-def _need_writes(*resources: str, access: Access = Access.OPERATE) -> Needs:
+def _require_write_permissions(*resources: str, access: Access = Access.OPERATE) -> Needs:
     return (
         tuple(
             RequiredPermission(access, f"{resource}:{verb}") for resource in resources for verb in ("update", "create")
@@ -78,15 +78,15 @@ def list_workloads(state: State, namespace: str) -> Iterator[AppSpec | JobSpec]:
         yield from (getattr(state, table)[key].spec for key in list_keys(state, table, namespace))
 
 
-def list_deployed(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
+def list_deployed_specs(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
     """Return the specs that the runs of `pipeline` change."""
     if pipeline.spec.stack_config is not None:
         return list_workloads(state, pipeline.namespace)
-    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
     return () if app is None or pipeline.spec.deployment_config is None else (app.spec,)
 
 
-def find_acting_pipeline(state: State, key: str) -> Pipeline | None:
+def find_authorizing_pipeline(state: State, key: str) -> Pipeline | None:
     """Return the pipeline whose owner authorizes this pipeline: itself or, for a preview, the original stack's."""
     pipeline = state.pipelines.get(key)
     if pipeline is None or pipeline.preview_of is None:
@@ -94,20 +94,20 @@ def find_acting_pipeline(state: State, key: str) -> Pipeline | None:
     return find_stack_pipeline(state, pipeline.preview_of.stack)
 
 
-def _describe_pipeline(state: State, key: str) -> Delegate | None:
-    if (pipeline := find_acting_pipeline(state, key)) is None:
+def _make_pipeline_delegate(state: State, key: str) -> Delegate | None:
+    if (pipeline := find_authorizing_pipeline(state, key)) is None:
         return None
     return Delegate(
         kind="pipeline",
         key=pipeline.name,
         namespace=pipeline.namespace,
         resource=f"pipeline/{pipeline.name}",
-        needs=_need_writes("apps"),
-        uses_power=any(has_node_privileges(state, spec) for spec in list_deployed(state, pipeline)),
+        needs=_require_write_permissions("apps"),
+        uses_power=any(has_node_privileges(state, spec) for spec in list_deployed_specs(state, pipeline)),
     )
 
 
-def _describe_job(state: State, key: str) -> Delegate | None:
+def _make_job_delegate(state: State, key: str) -> Delegate | None:
     job = state.jobs.get(key)
     if job is None or job.spec.schedule is None:
         return None
@@ -116,13 +116,13 @@ def _describe_job(state: State, key: str) -> Delegate | None:
         key=key,
         namespace=job.spec.namespace,
         resource=f"job/{key}",
-        needs=_need_writes("jobs"),
+        needs=_require_write_permissions("jobs"),
         is_exposed=False,
         uses_power=has_node_privileges(state, job.spec),
     )
 
 
-def _describe_backups(state: State, key: str) -> Delegate | None:
+def _make_backup_delegate(state: State, key: str) -> Delegate | None:
     schedule = state.backup_schedules.get(key)
     if schedule is None:
         return None
@@ -133,23 +133,23 @@ def _describe_backups(state: State, key: str) -> Delegate | None:
         namespace=state.volumes[schedule.spec.volume].namespace,
         resource=f"volume/{schedule.spec.volume}",
         needs=((RequiredPermission(Access.OPERATE, "volumes:update"),), *runs_commands),
-        uses_power=_reaches_node(schedule.spec),
+        uses_power=_needs_node_privileges(schedule.spec),
     )
 
 
-def _reaches_node(spec: BackupSpec) -> bool:
+def _needs_node_privileges(spec: BackupSpec) -> bool:
     """Return whether the backups use a node's directory or its own S3 credentials, or run privileged commands."""
     if isinstance(spec.target, DirectoryTarget) or spec.target.access_key_id is None:
         return True
     return spec.approval is not None and bool(spec.approval.powers)
 
 
-def _describe_image_updates(state: State, key: str) -> Delegate | None:
+def _find_image_update_delegate(state: State, key: str) -> Delegate | None:
     app = state.apps.get(key)
-    return None if app is None else describe_image_updates(state, app.spec)
+    return None if app is None else make_image_update_delegate(state, app.spec)
 
 
-def describe_image_updates(state: State, spec: AppSpec) -> Delegate | None:
+def make_image_update_delegate(state: State, spec: AppSpec) -> Delegate | None:
     """Return the delegate for the image updates that `spec` configures, or None if it has none."""
     if spec.image_updates is None:
         return None
@@ -159,20 +159,20 @@ def describe_image_updates(state: State, spec: AppSpec) -> Delegate | None:
         key=spec.name,
         namespace=spec.namespace,
         resource=f"app/{spec.name}",
-        needs=_need_writes("apps", "deployments"),
+        needs=_require_write_permissions("apps", "deployments"),
         is_exposed=rolls_out,
         uses_power=rolls_out and has_node_privileges(state, spec),
     )
 
 
-def _describe_receiver(state: State, key: str) -> Delegate | None:
+def _make_receiver_delegate(state: State, key: str) -> Delegate | None:
     if key not in state.alert_receivers:
         return None
-    needs = _need_writes("alert-receivers", access=Access.ADMIN)
+    needs = _require_write_permissions("alert-receivers", access=Access.ADMIN)
     return Delegate(kind="alert-receiver", key=key, namespace=None, resource=f"alert-receiver/{key}", needs=needs)
 
 
-def _describe_export(state: State, key: str) -> Delegate | None:
+def _make_export_delegate(state: State, key: str) -> Delegate | None:
     endpoint = state.settings.get(f"{key}.endpoint")
     if key not in EXPORTS or endpoint is None or not endpoint.value:
         return None
@@ -181,12 +181,12 @@ def _describe_export(state: State, key: str) -> Delegate | None:
 
 
 _KINDS: Mapping[DelegateKind, tuple[Callable[[State], Iterable[str]], Callable[[State, str], Delegate | None]]] = {
-    "pipeline": (lambda state: state.pipelines, _describe_pipeline),
-    "job": (lambda state: state.jobs, _describe_job),
-    "backup-schedule": (lambda state: state.backup_schedules, _describe_backups),
-    "image-updates": (lambda state: state.image_checks, _describe_image_updates),
-    "alert-receiver": (lambda state: state.alert_receivers, _describe_receiver),
-    "export": (lambda _: EXPORTS, _describe_export),
+    "pipeline": (lambda state: state.pipelines, _make_pipeline_delegate),
+    "job": (lambda state: state.jobs, _make_job_delegate),
+    "backup-schedule": (lambda state: state.backup_schedules, _make_backup_delegate),
+    "image-updates": (lambda state: state.image_checks, _find_image_update_delegate),
+    "alert-receiver": (lambda state: state.alert_receivers, _make_receiver_delegate),
+    "export": (lambda _: EXPORTS, _make_export_delegate),
 }
 
 

@@ -19,7 +19,7 @@ from consensus.model.image_pin import images_of
 from consensus.model.observability_settings import LoggingSettings, TracingSettings
 from consensus.model.ownership import DelegateKind
 from consensus.model.pipeline import PipelineSpec
-from consensus.model.setting import SECTIONS, section_of
+from consensus.model.setting import SECTIONS, read_settings_section
 from consensus.queries.apps.data_uses import resolve_secret
 from consensus.store.state import State
 
@@ -53,20 +53,20 @@ def map_destinations(state: State, kind: DelegateKind, key: str) -> dict[str, ob
     """Return the values of an object's destination settings, by field path. The object must exist."""
     match kind:
         case "backup-schedule":
-            return _collect(state, state.backup_schedules[key].spec)
+            return _collect_destination_fields(state, state.backup_schedules[key].spec)
         case "pipeline":
-            return _collect(state, state.pipelines[key].spec)
+            return _collect_destination_fields(state, state.pipelines[key].spec)
         case "alert-receiver":
-            return _collect(state, state.alert_receivers[key])
+            return _collect_destination_fields(state, state.alert_receivers[key])
         case "export":
-            return _collect(state, section_of(state.settings, SECTIONS[key]))
+            return _collect_destination_fields(state, read_settings_section(state.settings, SECTIONS[key]))
         case "image-updates":
-            return map_followed_images(state.apps[key].spec)
+            return map_auto_update_repositories(state.apps[key].spec)
         case "job":
             return {}
 
 
-def map_followed_images(spec: AppSpec) -> dict[str, object]:
+def map_auto_update_repositories(spec: AppSpec) -> dict[str, object]:
     """Return the image repositories from which an app is updated automatically, as destination settings.
 
     Each repository is a separate entry, because a rollout may fail, and the rollback may bring back an earlier
@@ -77,12 +77,12 @@ def map_followed_images(spec: AppSpec) -> dict[str, object]:
     return {f"image {repository(image)}": True for image in images_of(spec)}
 
 
-def _collect(state: State, settings: Struct, prefix: str = "") -> dict[str, object]:
+def _collect_destination_fields(state: State, settings: Struct, prefix: str = "") -> dict[str, object]:
     found: dict[str, object] = {}
     for name in settings.__struct_fields__:
         value = getattr(settings, name)
         if isinstance(value, Struct):
-            found |= _collect(state, value, f"{prefix}{name}.")
+            found |= _collect_destination_fields(state, value, f"{prefix}{name}.")
         # An unset URL sends no data anywhere and is skipped, but an unset passphrase matters.
         elif name in FIELDS.get(type(settings), ()) and (value or isinstance(settings, BackupSpec | S3Target)):
             if name == "secret" and (secret := resolve_secret(state, value)) is not None:

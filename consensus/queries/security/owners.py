@@ -16,10 +16,10 @@ from consensus.model.cluster_image import tagged
 from consensus.model.namespace import flatten_reference, format_for_command, short
 from consensus.model.ownership import DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
-from consensus.model.user import ApiKey, trace_lineage
-from consensus.queries.security.delegates import Delegate, find_acting_pipeline, find_delegate, has_node_privileges
+from consensus.model.user import ApiKey, iter_key_and_ancestors
+from consensus.queries.security.delegates import Delegate, find_authorizing_pipeline, find_delegate, has_node_privileges
 from consensus.queries.security.destinations import map_destinations
-from consensus.queries.security.provider_users import explain_lapse
+from consensus.queries.security.provider_users import explain_expired_login
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -28,11 +28,11 @@ from consensus.store.tables import list_keys
 def find_ownership(state: State, delegate: Delegate) -> Ownership | None:
     """Return the object's ownership, or None if it is from an earlier version and no user has adopted it."""
     if delegate.kind == "pipeline":
-        return _find_of_pipeline(state, state.pipelines[delegate.key])
+        return _find_pipeline_ownership(state, state.pipelines[delegate.key])
     return state.ownerships.get(delegate.id)
 
 
-def _find_of_pipeline(state: State, pipeline: Pipeline) -> Ownership | None:
+def _find_pipeline_ownership(state: State, pipeline: Pipeline) -> Ownership | None:
     row = state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None or pipeline.spec.stack_config is None:
         return row
@@ -42,21 +42,21 @@ def _find_of_pipeline(state: State, pipeline: Pipeline) -> Ownership | None:
     return Ownership(kind="pipeline", key=pipeline.name, owner=pipeline.owner, node_power=power)
 
 
-def trace_keys(state: State, person: Person) -> tuple[ApiKey, ...]:
+def list_api_key_chain(state: State, person: Person) -> tuple[ApiKey, ...]:
     """Return the user's API key followed by its ancestors. Empty if there is no key or it was revoked."""
     key = state.api_keys.get(person.key_id)
-    return () if key is None else tuple(trace_lineage(state.api_keys, key))
+    return () if key is None else tuple(iter_key_and_ancestors(state.api_keys, key))
 
 
 def list_grants(state: State, person: Person) -> tuple[Grant, ...]:
     """Return the grants that must all allow an action on behalf of `person`, who must exist."""
-    of_keys = (grants.of_key(state, key) for key in trace_keys(state, person))
-    return (grants.of_user(state, state.users[person.user_id]), *of_keys)
+    of_keys = (grants.compute_api_key_grant(state, key) for key in list_api_key_chain(state, person))
+    return (grants.compute_user_grant(state, state.users[person.user_id]), *of_keys)
 
 
-def explain_dead_key(state: State, person: Person, now_s: float) -> str:
+def explain_invalid_api_key(state: State, person: Person, now_s: float) -> str:
     """Return why the user's API key no longer works, or "" if it works or there is none."""
-    keys = trace_keys(state, person)
+    keys = list_api_key_chain(state, person)
     if person.key_id and (not keys or keys[-1].parent_id):
         return f"the API key with which {person.user_id} saved the stack was revoked"
     if keys and keys[0].expires_at_s is not None and keys[0].expires_at_s <= now_s:
@@ -68,17 +68,17 @@ def explain_inactive_user(state: State, person: Person, now_s: float) -> str:
     """Return why nothing may act for `person`, such as a deleted user or an expired key, or "" if all is well."""
     if person.user_id not in state.users:
         return f"user {person.user_id} was deleted"
-    return explain_lapse(state, person.user_id, now_s) or explain_dead_key(state, person, now_s)
+    return explain_expired_login(state, person.user_id, now_s) or explain_invalid_api_key(state, person, now_s)
 
 
-def _allows(given: Sequence[Grant], need: RequiredPermission, namespace: str | None) -> bool:
+def _grants_allow(given: Sequence[Grant], need: RequiredPermission, namespace: str | None) -> bool:
     return all(grant.reach(need).holds(namespace) for grant in given)
 
 
 def may_change_nodes(state: State, person: Person | None, now_s: float) -> bool:
     if person is None or explain_inactive_user(state, person, now_s):
         return False
-    return _allows(list_grants(state, person), CHANGE_NODES, None)
+    return _grants_allow(list_grants(state, person), CHANGE_NODES, None)
 
 
 def is_privileged(delegate: Delegate, ownership: Ownership | None) -> bool:
@@ -93,7 +93,7 @@ def is_privileged(delegate: Delegate, ownership: Ownership | None) -> bool:
     return power is not None and (delegate.uses_power or not power.provisional)
 
 
-def is_guarded(state: State, pipeline: Pipeline) -> bool:
+def is_privileged_pipeline(state: State, pipeline: Pipeline) -> bool:
     """Return whether only users with node-level privileges may change what `pipeline` runs."""
     delegate = find_delegate(state, "pipeline", pipeline.name) if pipeline.preview_of is None else None
     return delegate is not None and is_privileged(delegate, find_ownership(state, delegate))
@@ -103,8 +103,8 @@ def find_owner(state: State, kind: DelegateKind, key: str) -> Person | None:
     """Return the object's owner, or None if it has none or never acts automatically."""
     if kind == "pipeline":
         # A shortcut: every request of a run calls this, and describing a stack's delegate reads all of its apps.
-        pipeline = find_acting_pipeline(state, key)
-        ownership = None if pipeline is None else _find_of_pipeline(state, pipeline)
+        pipeline = find_authorizing_pipeline(state, key)
+        ownership = None if pipeline is None else _find_pipeline_ownership(state, pipeline)
     else:
         delegate = find_delegate(state, kind, key)
         ownership = None if delegate is None else find_ownership(state, delegate)
@@ -116,7 +116,7 @@ def may_use_node_privileges(state: State, pipeline: Pipeline, now_s: float) -> b
     # The files of a pull request are unreviewed, so they get no privileges even if the owner is an admin.
     if pipeline.preview_of is not None:
         return False
-    if (ownership := _find_of_pipeline(state, pipeline)) is None:
+    if (ownership := _find_pipeline_ownership(state, pipeline)) is None:
         return pipeline.author_rights == "nodes"
     return ownership.node_power is not None and may_change_nodes(state, ownership.node_power.by, now_s)
 
@@ -133,7 +133,7 @@ def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now
         return absence
     if lack := _explain_missing_permission(state, delegate, owner):
         return f"its owner {lack}"
-    for field, user_id in map_choosers(state, ownership).items():
+    for field, user_id in map_destination_authors(state, ownership).items():
         if not user_id:
             return f"the user who chose its {field} was deleted"
         person = Person(user_id=user_id)
@@ -145,19 +145,19 @@ def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now
 def _explain_missing_permission(state: State, delegate: Delegate, person: Person) -> str:
     given = list_grants(state, person)
     for choices in delegate.needs:
-        if not any(_allows(given, need, delegate.namespace) for need in choices):
+        if not any(_grants_allow(given, need, delegate.namespace) for need in choices):
             where = "" if delegate.namespace is None else f" in namespace {delegate.namespace}"
             return f"{person.user_id} lacks permission {choices[0].permission}{where}"
     return ""
 
 
-def map_choosers(state: State, ownership: Ownership) -> dict[str, str]:
+def map_destination_authors(state: State, ownership: Ownership) -> dict[str, str]:
     """Return the user who set each of the object's current destination settings, from `chosen_by`."""
     present = map_destinations(state, ownership.kind, ownership.key) if ownership.chosen_by else {}
     return {field: user_id for field, user_id in sorted(ownership.chosen_by.items()) if field in present}
 
 
-def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
+def explain_authorization_failure(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
     """Return why the object may not act with the owner and privileges in `ownership`, or "" if it may."""
     if fault := find_owner_fault(state, delegate, ownership, now_s):
         return fault
@@ -168,11 +168,15 @@ def find_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: fl
     return ""
 
 
-def explain_stop(state: State, kind: DelegateKind, key: str, now_s: float) -> str:
+def explain_stopped_delegate(state: State, kind: DelegateKind, key: str, now_s: float) -> str:
     """Return why the object is stopped at Unix time `now_s` and how to fix that, or "" if it may act."""
     delegate = find_delegate(state, kind, key) if state.feature_level >= OWNERS else None
     ownership = None if delegate is None else find_ownership(state, delegate)
-    if delegate is None or ownership is None or not (fault := find_fault(state, delegate, ownership, now_s)):
+    if (
+        delegate is None
+        or ownership is None
+        or not (fault := explain_authorization_failure(state, delegate, ownership, now_s))
+    ):
         return ""
     command = make_adoption_command(delegate, ownership)
     return f"{delegate.title} has stopped: {fault}; check its settings, then adopt it with `{command}`"
@@ -183,17 +187,17 @@ def make_adoption_command(delegate: Delegate, ownership: Ownership) -> str:
     return f"hivemind owner set {delegate.kind} {name}{' --node-power' if is_privileged(delegate, ownership) else ''}"
 
 
-def name_subject(kind: DelegateKind, key: str) -> str:
+def make_alert_subject(kind: DelegateKind, key: str) -> str:
     """Return the subject of the alert about a stopped object."""
     return f"{kind}.{flatten_reference(key)}"
 
 
-def explain_guarded_image(state: State, namespace: str, image: str) -> str:
+def explain_privileged_image(state: State, namespace: str, image: str) -> str:
     """Return why storing an image under this name requires node-level privileges, or "" if it does not."""
     for pipeline in map(state.pipelines.__getitem__, list_keys(state, "pipelines", namespace)):
         # The next commit of a stack may name any image.
         is_taken = pipeline.spec.stack_config is not None or tagged(image) in map(tagged, pipeline.spec.images)
-        if is_taken and is_guarded(state, pipeline):
+        if is_taken and is_privileged_pipeline(state, pipeline):
             return f"pipeline {short(pipeline.name)!r} has power over nodes, and may run the image {tagged(image)}"
     for table, lookup in lookups.BY_IMAGE.items():
         for key in state.find(lookup, (namespace, tagged(image))):

@@ -16,7 +16,7 @@ def find_account(state: State, issuer: str, subject: str) -> ProviderUser | None
     return next((row for row in state.provider_users.values() if (row.issuer, row.subject) == (issuer, subject)), None)
 
 
-def find_lapse_s(state: State, account: ProviderUser) -> float | None:
+def find_login_expiry_s(state: State, account: ProviderUser) -> float | None:
     """Return the Unix time after which the user must log in again before API keys and pipelines may act on their
     behalf.
 
@@ -26,7 +26,7 @@ def find_lapse_s(state: State, account: ProviderUser) -> float | None:
     return None if provider is None else account.logged_in_at_s + duration_s(provider.offline_lifetime)
 
 
-def explain_lapse(state: State, user_id: str, now_s: float) -> str:
+def explain_expired_login(state: State, user_id: str, now_s: float) -> str:
     """Return why the user must log in again before anything may act for them, or "" if no login is needed.
 
     Local users never need such a login. The cluster hears from a provider only at logins, so the permissions of a
@@ -35,7 +35,7 @@ def explain_lapse(state: State, user_id: str, now_s: float) -> str:
     account = state.provider_users.get(user_id)
     if account is None:
         return ""
-    provider, lapse_s = find_provider(state, account.issuer), find_lapse_s(state, account)
+    provider, lapse_s = find_provider(state, account.issuer), find_login_expiry_s(state, account)
     if provider is None or lapse_s is None:
         return f"the login provider of user {user_id} was deleted"
     if account.is_suspended:

@@ -18,7 +18,7 @@ TABLES = ("backup_policies", "backup_schedules", "data_keys", "restores", "secon
 """The tables that have encrypted fields, in addition to the cluster's own row."""
 
 
-def list_rows(state: State) -> Iterator[Struct]:
+def list_rows_with_encryption(state: State) -> Iterator[Struct]:
     """Yield all rows that can have encrypted fields."""
     if state.cluster is not None:
         yield state.cluster
@@ -26,23 +26,23 @@ def list_rows(state: State) -> Iterator[Struct]:
         yield from getattr(state, table).values()
 
 
-def list_values(row: Struct) -> Iterator[bytes]:
+def list_encrypted_values(row: Struct) -> Iterator[bytes]:
     """Yield the encrypted values in `row`, at any depth."""
     for name in row.__struct_fields__:
         value = getattr(row, name)
         if isinstance(value, Struct):
-            yield from list_values(value)
+            yield from list_encrypted_values(value)
         elif name.endswith("_sealed") and value is not None:
             yield value
 
 
-def reseal(row: S, successors: Mapping[bytes, bytes]) -> S:
+def replace_encrypted_values(row: S, successors: Mapping[bytes, bytes]) -> S:
     """Return `row` with each encrypted value replaced according to `successors`. Other values are unchanged."""
     changes: dict[str, object] = {}
     for name in row.__struct_fields__:
         value = getattr(row, name)
         if isinstance(value, Struct):
-            new: object = reseal(value, successors)
+            new: object = replace_encrypted_values(value, successors)
         elif name.endswith("_sealed"):
             new = successors.get(value, value)
         else:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.model.second_factor import AuthSettings, SecondFactor
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.user import User
 from consensus.store.state import State
 
@@ -24,10 +24,12 @@ def must_enrol(state: State, user: User) -> bool:
     # This runs on every request, so the settings section is parsed only if the setting exists.
     if REQUIRE_TOTP not in state.settings or not user.password_hash:
         return False
-    return section_of(state.settings, AuthSettings).require_totp and find_second_factor(state, user.id) is None
+    return (
+        read_settings_section(state.settings, AuthSettings).require_totp and find_second_factor(state, user.id) is None
+    )
 
 
-def is_kept_token(state: State, user: User, token_id: str) -> bool:
+def is_enrolment_token(state: State, user: User, token_id: str) -> bool:
     """Return whether this token enabled the user's second factor, and the credentials have not changed since."""
     factor = find_second_factor(state, user.id)
     return factor is not None and (factor.kept_token_id, factor.kept_version) == (token_id, user.credentials_version)

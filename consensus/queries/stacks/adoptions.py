@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.adoption import AdoptedProject, Adoption, AdoptionStage
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.queries.volumes.copy_records import is_member
 from consensus.store import lookups
@@ -16,7 +16,7 @@ def find_open_adoption(state: State, stack: str) -> Adoption | None:
 
     An adoption is in progress until it has switched the traffic or restored the compose project, or its node is gone.
     """
-    for key in state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
+    for key in state.get_indexed_keys(lookups.UNSWITCHED_ADOPTIONS, stack):
         adoption = state.stack_deploys[key].adoption
         if adoption is not None and adoption.is_open and is_member(state, adoption.node_id):
             return adoption
@@ -41,7 +41,9 @@ def map_adopted_projects(state: State) -> dict[str, AdoptedProject]:
 
 
 def has_services(state: State, stack: str) -> bool:
-    return bool(state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.JOBS_BY_STACK, stack))
+    return bool(
+        state.get_indexed_keys(lookups.APPS_BY_STACK, stack) or state.get_indexed_keys(lookups.JOBS_BY_STACK, stack)
+    )
 
 
 def explain_adopting(state: State, stack: str) -> str:
@@ -81,6 +83,6 @@ def describe_awaited_step(row: StackDeploy) -> str:
         return f"node {adoption.node_id} to stop the compose project and copy the last changes"
     if adoption.stage is not AdoptionStage.COPYING:
         return ""
-    sizes = f" ({size_text(adoption.copied_bytes)} of {size_text(adoption.total_bytes)})"
+    sizes = f" ({format_size(adoption.copied_bytes)} of {format_size(adoption.total_bytes)})"
     step = f"node {adoption.node_id} to copy the data while the compose project runs"
     return step + sizes if adoption.total_bytes else step

@@ -22,7 +22,7 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps.dependencies import list_indirect_dependencies
+from consensus.queries.apps.dependencies import list_transitive_dependencies
 from consensus.queries.backups import restores
 from consensus.queries.nodes.reboots import find_running_reboot
 from consensus.queries.stacks.migrations import list_running_migrations
@@ -94,7 +94,7 @@ def list_claims(state: State, stack: str, activities: Collection[Activity] = fro
 
 def list_node_stacks(state: State, node_id: str) -> list[str]:
     """Return the namespaces that may have a claim on a node."""
-    stacks = {state.volumes[key].namespace for key in state.get_members(lookups.VOLUMES_BY_NODE, node_id)}
+    stacks = {state.volumes[key].namespace for key in state.get_indexed_keys(lookups.VOLUMES_BY_NODE, node_id)}
     stacks.update(state.restores[key].stack for key in state.find(lookups.RESTORES_BY_TRAIT, "open", "undoable"))
     stacks.update(state.apps[key].spec.namespace for key in data_holds.list_held_apps(state))
     return sorted(stacks.union(state.list_terms(lookups.OPERATIONS_BY_STACK), state.list_terms(lookups.HELM_CHANGES)))
@@ -107,7 +107,7 @@ def is_alive(state: State, row: Operation) -> bool:
 
 def list_operations(state: State, stack: str) -> list[Operation]:
     """Return the `Operation` rows of a namespace, oldest first."""
-    rows = (state.operations[key] for key in state.get_members(lookups.OPERATIONS_BY_STACK, stack))
+    rows = (state.operations[key] for key in state.get_indexed_keys(lookups.OPERATIONS_BY_STACK, stack))
     return sorted(rows, key=lambda row: (row.since_s, row.id))
 
 
@@ -123,7 +123,7 @@ def list_migration_volumes(state: State, task: Task) -> frozenset[str]:
     if not direct:
         return frozenset(list_keys(state, "volumes", spec.namespace))
     names = [each.app for each in direct]
-    apps = {*names, *(each.app for each in list_indirect_dependencies(state, names))}
+    apps = {*names, *(each.app for each in list_transitive_dependencies(state, names))}
     return frozenset(mount.name for mount in spec.all_volumes).union(*(list_app_volumes(state, app) for app in apps))
 
 
@@ -183,7 +183,7 @@ def _claim_restores(state: State, stack: str) -> Iterator[Claim]:
 
 def _claim_undo_data(state: State, stack: str) -> Iterator[Claim]:
     """Claim the node that holds the data replaced by a restore, as an undo needs that unreplicated data."""
-    if (row := restores.find_undoable(state, stack)) is None or restores.explain_no_undo(state, row):
+    if (row := restores.find_undoable_restore(state, stack)) is None or restores.explain_no_undo(state, row):
         return
     for each in row.volumes:
         if (copy := state.kept_copies.get(each.kept_copy)) is not None:
@@ -215,7 +215,7 @@ def _claim_upgrades(state: State, stack: str) -> Iterator[Claim]:
         )
 
 
-def _claim_loads(state: State, stack: str) -> Iterator[Claim]:
+def _claim_dump_loads(state: State, stack: str) -> Iterator[Claim]:
     """Claim the volumes into which a database dump is being loaded, which can outlast the API request.
 
     A dump load on a lost node claims nothing, so that the volume can be recovered.
@@ -272,12 +272,12 @@ def _find_owner(state: State, task: Task) -> str:
     return state.deployments[task.app].app if task.app in state.deployments else task.app
 
 
-def _is_working(state: State, task: Task) -> bool:
+def _is_task_active(state: State, task: Task) -> bool:
     return task.node_id is not None and not task.status.state.terminal and not is_lost_or_removed(state, task.node_id)
 
 
 def _is_in_use(state: State, volume: str) -> bool:
-    return any(_is_working(state, task) for task in state.list_volume_users(volume))
+    return any(_is_task_active(state, task) for task in state.list_volume_users(volume))
 
 
 def _list_migrations(state: State, stack: str) -> Iterator[tuple[Task, str, str]]:
@@ -287,7 +287,7 @@ def _list_migrations(state: State, stack: str) -> Iterator[tuple[Task, str, str]
     hooked = (key for key in state.find(lookups.ACTIVE_ROLLOUTS, stack) if state.deployments[key].hook_runs)
     for owner in (*hooked, *state.find(lookups.MIGRATION_JOBS, stack)):
         for run in (each for each in state.list_runs(owner) if not each.status.finished):
-            running = [task for task in state.list_run_tasks(run) if task.wanted and _is_working(state, task)]
+            running = [task for task in state.list_run_tasks(run) if task.wanted and _is_task_active(state, task)]
             if running and owner in state.jobs:
                 noun = "Helm hook" if RELEASE_LABEL in state.jobs[owner].spec.labels else "job"
                 yield running[0], f"the {noun} {short(owner)}", f"hivemind job stop {short(owner)} {run.id} -n {stack}"
@@ -333,7 +333,7 @@ def _claim_deploys(state: State, stack: str) -> Iterator[Claim]:
             since_s=row.created_at_s,
         )
     for each in rollouts:
-        if _is_replacing(each) and not (is_paused and each.id in own):
+        if _is_replacing_replicas(each) and not (is_paused and each.id in own):
             yield Claim(
                 activity=Activity.DEPLOY,
                 id=each.id,
@@ -368,7 +368,7 @@ def _awaits_user(rollout: Deployment) -> bool:
     return rollout.status is DeploymentStatus.PAUSED or (rollout.status is DeploymentStatus.IN_PROGRESS and is_held)
 
 
-def _is_replacing(rollout: Deployment) -> bool:
+def _is_replacing_replicas(rollout: Deployment) -> bool:
     """Return whether a rollout is replacing replicas, so the stored spec may not be the code that wrote the data.
 
     The trial phases of other strategies, such as canary, do not count, because they may take days.
@@ -402,17 +402,17 @@ def _list_release_apps(state: State, stack: str, release: str) -> frozenset[str]
     return frozenset(spec.name for spec in specs if spec.labels.get(RELEASE_LABEL) == release)
 
 
-def _claim_holds(state: State, stack: str) -> Iterator[Claim]:
+def _claim_data_holds(state: State, stack: str) -> Iterator[Claim]:
     for key in data_holds.list_held_apps(state) if state.feature_level >= DATA_HOLDS else ():
         if state.apps[key].spec.namespace == stack:
-            alert = state.alerts[data_holds.KIND.id_of(key)]
+            alert = state.alerts[data_holds.KIND.get_lifecycle_id(key)]
             nodes = frozenset(task.node_id or "" for task in data_holds.list_held_tasks(state, key))
             yield Claim(
                 activity=Activity.DATA_HOLD,
                 id=alert.id,
                 stack=stack,
                 title=f"the rescue of the data of {short(key)} (see `hivemind alert info {alert.id}`)",
-                fact=data_holds.explain_hold(key),
+                fact=data_holds.explain_data_hold(key),
                 since_s=alert.created_at_s,
                 scope=Scope(volumes=list_app_volumes(state, key), apps=frozenset([key]), nodes=nodes),
             )
@@ -454,9 +454,9 @@ _SOURCES: Mapping[Callable[[State, str], Iterator[Claim]], tuple[Activity, ...]]
         Activity.RESTORE_START,
         Activity.RESTORE_INCOMPLETE,
     ),
-    _claim_holds: (Activity.DATA_HOLD,),
+    _claim_data_holds: (Activity.DATA_HOLD,),
     _claim_upgrades: (Activity.UPGRADE_CHECK, Activity.UPGRADE_CONVERSION),
-    _claim_loads: (Activity.DUMP_LOAD,),
+    _claim_dump_loads: (Activity.DUMP_LOAD,),
     _claim_operations: (
         Activity.VOLUME_RESTORE,
         Activity.POINT_RESTORE,

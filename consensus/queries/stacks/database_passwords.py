@@ -6,28 +6,28 @@ These queries find the database server that a password secret belongs to, and th
 from __future__ import annotations
 
 from consensus.log.features import DATABASE_PASSWORDS
-from consensus.model.added_database import applies_password, find_added_volume, name_password
+from consensus.model.added_database import applies_password, find_added_database_volume, name_password_secret
 from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.queries.apps import data_uses
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 
-def find_server(state: State, secret: Secret) -> App | None:
+def find_database_server(state: State, secret: Secret) -> App | None:
     """Return the database app whose password is stored in `secret`, or None for any other secret."""
-    name = short(secret.name).removesuffix(name_password(""))
-    app: App | None = find_row(state, "apps", secret.namespace, name) if name != short(secret.name) else None
-    return app if app is not None and find_added_volume(app.spec) is not None else None
+    name = short(secret.name).removesuffix(name_password_secret(""))
+    app: App | None = find_row_by_name(state, "apps", secret.namespace, name) if name != short(secret.name) else None
+    return app if app is not None and find_added_database_volume(app.spec) is not None else None
 
 
-def find_following_server(state: State, secret: Secret) -> App | None:
+def find_auto_rotating_server(state: State, secret: Secret) -> App | None:
     """Return the database app if it automatically applies each new version of `secret`, otherwise None.
 
     If the server applies each new password, no client app may stay on an older version of the secret.
     """
-    server = find_server(state, secret) if state.feature_level >= DATABASE_PASSWORDS else None
+    server = find_database_server(state, secret) if state.feature_level >= DATABASE_PASSWORDS else None
     return server if server is not None and applies_password(server.spec) else None
 
 

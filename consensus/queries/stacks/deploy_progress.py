@@ -31,13 +31,19 @@ from consensus.queries.apps.dependencies import (
     has_ended,
     was_one_shot,
 )
-from consensus.queries.apps.first_start import choose_watch_s
+from consensus.queries.apps.first_start import choose_monitor_period_s
 from consensus.queries.apps.followed_apps import awaits_restart
 from consensus.queries.apps.progress import find_serving_since_s
 from consensus.queries.nodes.drain import map_unmovable_replicas
 from consensus.queries.runnable_images import explain_unrunnable_image
 from consensus.queries.stacks.migrations import find_lost_node
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_down, is_migration, list_replicas
+from consensus.queries.stacks.stack_deploys import (
+    find_checkpoint,
+    find_row_by_name,
+    is_down,
+    is_migration,
+    list_replicas,
+)
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -88,23 +94,27 @@ class _DeployTimes(Struct, frozen=True):
     calm_since_s: float
 
 
-def observe_services(state: State, row: StackDeploy, now_s: float, watch_s: float) -> list[ServiceProgress]:
+def measure_service_progress(state: State, row: StackDeploy, now_s: float, watch_s: float) -> list[ServiceProgress]:
     """Return the progress of the services that the deploy's current stage is waiting for."""
-    changes = [each for each in _list_watched(state, row) if each.name not in row.overridden]
+    changes = [each for each in _list_awaited_changes(state, row) if each.name not in row.overridden]
     apps = [
-        (each, app) for each in changes if each.kind == "app" and (app := find_row(state, "apps", row.stack, each.name))
+        (each, app)
+        for each in changes
+        if each.kind == "app" and (app := find_row_by_name(state, "apps", row.stack, each.name))
     ]
-    jobs = [job for each in changes if each.kind == "job" and (job := find_row(state, "jobs", row.stack, each.name))]
+    jobs = [
+        job for each in changes if each.kind == "job" and (job := find_row_by_name(state, "jobs", row.stack, each.name))
+    ]
     clock = _DeployTimes(
         now_s, watch_s, max([row.step_at_s, *(_find_rollout_end_s(state, app, each) for each, app in apps)])
     )
     return [
-        *(_observe_app(state, row, change, app, clock) for change, app in apps),
-        *(found for job in jobs if (found := _observe_job(state, job))),
+        *(_measure_app_progress(state, row, change, app, clock) for change, app in apps),
+        *(found for job in jobs if (found := _measure_job_progress(state, job))),
     ]
 
 
-def _list_watched(state: State, row: StackDeploy) -> Iterator[ObjectChange]:
+def _list_awaited_changes(state: State, row: StackDeploy) -> Iterator[ObjectChange]:
     if row.status in (StackDeployStatus.APPLYING, StackDeployStatus.FINISHING):
         yield from (each for each in row.changes if each.change != "delete")
     elif row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is not None:
@@ -125,7 +135,7 @@ def _find_rollout_end_s(state: State, app: App, change: ObjectChange) -> float:
     return max((task.status.finished_at_s or 0.0 for task in tasks), default=0.0)
 
 
-def _observe_job(state: State, job: Job) -> ServiceProgress | None:
+def _measure_job_progress(state: State, job: Job) -> ServiceProgress | None:
     """Return the progress of a job without a schedule, such as a migration; None for other jobs."""
     runs = [] if job.spec.schedule else state.list_runs(job.name)
     if not runs:
@@ -140,7 +150,7 @@ def _observe_job(state: State, job: Job) -> ServiceProgress | None:
     return replace(seen, state="failed", message=run.message or run.status.value, culprits=tuple(attempts[-1:]))
 
 
-def _observe_app(
+def _measure_app_progress(
     state: State, row: StackDeploy, change: ObjectChange, app: App, clock: _DeployTimes
 ) -> ServiceProgress:
     tasks = [task for task in state.list_app_tasks(app.name) if not state.is_on_standby(task)]
@@ -148,18 +158,18 @@ def _observe_app(
     successors = set(staying.values())
     replicas = [task for task in tasks if task.wanted and task.id not in successors]
     migrates = is_migration(state, app)
-    working = [task for task in replicas if task.has_completed or (not migrates and _serves(state, task))]
+    working = [task for task in replicas if task.has_completed or (not migrates and _counts_as_serving(state, task))]
     current = [task for task in working if task.id in staying or not state.is_outdated(task)]
     current = [] if awaits_restart(state, app) else current
     seen = ServiceProgress(
         name=change.name, ready=len(current), wanted=app.spec.replicas, deployment_id=change.deployment_id
     )
     if (node := find_lost_node(state, app)) is not None:
-        return _observe_lost_migration(state, row, app, node, seen, clock.now_s)
+        return _evaluate_lost_migration(state, row, app, node, seen, clock.now_s)
     own, running = state.deployments.get(change.deployment_id), state.find_deployment(app)
     if own is not None and own.status is not DeploymentStatus.COMPLETED:
         ready = sum(task.revision in own.new_revisions for task in current)
-        return _observe_rollout(row, own, replace(seen, ready=ready, wanted=own.replicas))
+        return _evaluate_rollout(row, own, replace(seen, ready=ready, wanted=own.replicas))
     if running is not None:
         # A user's canary or A/B test from before the deploy may take days.
         is_trial = not running.reason and running.status is not DeploymentStatus.ROLLING_BACK
@@ -172,12 +182,12 @@ def _observe_app(
     if why := app.spec.replicas and not working and explain_unrunnable_image(state, app.spec):
         return replace(seen, state="failed", message=why)
     if lost := [task for task in replicas if _has_failed_permanently(task, app.spec, clock, migrates=migrates)]:
-        return replace(seen, state="failed", message=_explain(lost), culprits=tuple(lost))
+        return replace(seen, state="failed", message=_join_task_messages(lost), culprits=tuple(lost))
     # A lost node never confirms that its containers have stopped.
     stopping = [task for task in tasks if not task.wanted and _is_on_live_node(state, task)]
     has_no_node = app.spec.is_global and not app.spec.replicas and app.name not in state.stopped_apps
     if len(current) == len(replicas) == app.spec.replicas and not (stopping or has_no_node):
-        watch_s = 0.0 if own is not None else choose_watch_s(app, clock.watch_s)
+        watch_s = 0.0 if own is not None else choose_monitor_period_s(app, clock.watch_s)
         proven_at_s = max((_find_stable_at_s(task, app.spec, watch_s, clock.now_s) for task in current), default=0.0)
         if clock.now_s < proven_at_s:
             return replace(seen, message="starting", due_at_s=proven_at_s)
@@ -185,11 +195,11 @@ def _observe_app(
         return replace(seen, state="ready", message=word)
     unready = [task for task in replicas if task not in working]
     doing = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
-    seen = replace(seen, message=_explain(unready) or ("no node fits" if has_no_node else doing))
+    seen = replace(seen, message=_join_task_messages(unready) or ("no node fits" if has_no_node else doing))
     return seen if stopping else _apply_deadline(state, app, unready, seen, clock)
 
 
-def _observe_lost_migration(
+def _evaluate_lost_migration(
     state: State, row: StackDeploy, app: App, node: Node, seen: ServiceProgress, now_s: float
 ) -> ServiceProgress:
     """Report a migration on a lost node as waiting until the progress deadline, and as failed afterwards.
@@ -211,11 +221,11 @@ def _observe_lost_migration(
 def _has_outage(state: State, row: StackDeploy) -> bool:
     """Return whether a service that served before the deploy is down."""
     names = (each.name for each in row.changes if each.kind == "app" and each.change != "create")
-    apps = (find_row(state, "apps", row.stack, name) for name in names if name not in row.down)
+    apps = (find_row_by_name(state, "apps", row.stack, name) for name in names if name not in row.down)
     return any(app is not None and not is_migration(state, app) and is_down(state, app) for app in apps)
 
 
-def _observe_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgress) -> ServiceProgress:
+def _evaluate_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgress) -> ServiceProgress:
     if rollout.status is DeploymentStatus.IN_PROGRESS:
         return replace(seen, message=rollout.message or "updating")
     # No user is watching a deploy triggered by a git push, so no one would resume its paused rollout.
@@ -249,19 +259,19 @@ def _is_exempt_from_deadline(state: State, task: Task) -> bool:
     return task.wait is not None or (is_preparing and _is_on_live_node(state, task))
 
 
-def _serves(state: State, task: Task) -> bool:
-    return (state.serves(task) and not task.status.keeps_crashing) or task.is_recycling
+def _counts_as_serving(state: State, task: Task) -> bool:
+    return (state.serves(task) and not task.status.keeps_crashing) or task.is_restarting_cleanly
 
 
 def _is_on_live_node(state: State, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
-    return node is not None and node.holds_tasks
+    return node is not None and node.has_live_tasks
 
 
 def _has_failed_permanently(task: Task, spec: AppSpec, clock: _DeployTimes, *, migrates: bool) -> bool:
     """Return whether a replica has failed for good, so that there is no point in waiting for it."""
     status = task.status
-    if task.has_completed or task.is_recycling:
+    if task.has_completed or task.is_restarting_cleanly:
         return False
     if status.final or (status.state is TaskState.FAILED and spec.restart.policy == "no"):
         return True
@@ -295,5 +305,5 @@ def _find_stable_at_s(task: Task, spec: AppSpec, watch_s: float, now_s: float) -
     return since_s + max(proof_s, watch_s)
 
 
-def _explain(tasks: Sequence[Task]) -> str:
+def _join_task_messages(tasks: Sequence[Task]) -> str:
     return "; ".join(sorted({text for task in tasks if (text := task.message or task.placement_message)})[:3])

@@ -8,7 +8,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.versions import version_id
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -16,7 +16,7 @@ from consensus.store.state import State
 
 def find_stack_pipeline(state: State, stack: str) -> Pipeline | None:
     """Return the pipeline that deploys `stack`, or None if the stack is not deployed from git."""
-    key = find_key(map_namespaces(state, "pipelines"), stack, stack)
+    key = find_key(make_namespace_lookup(state, "pipelines"), stack, stack)
     return None if key is None or state.pipelines[key].spec.stack_config is None else state.pipelines[key]
 
 
@@ -31,11 +31,11 @@ def find_commit(state: State, pipeline: Pipeline, commit_hash: str) -> Commit | 
 
 def list_newest_runs(state: State, pipeline: Pipeline) -> list[PipelineRun]:
     """Return the pipeline's runs, the newest first."""
-    runs = (state.pipeline_runs[key] for key in state.get_members(lookups.RUNS_BY_PIPELINE, pipeline.name))
+    runs = (state.pipeline_runs[key] for key in state.get_indexed_keys(lookups.RUNS_BY_PIPELINE, pipeline.name))
     return sorted(runs, key=lambda run: -run.number)
 
 
-def find_last_result(state: State, pipeline: Pipeline) -> PipelineRun | None:
+def find_last_finished_run(state: State, pipeline: Pipeline) -> PipelineRun | None:
     """Return the newest run that has succeeded or failed. The alert `pipeline-failed` reflects this run."""
     results = (PipelineRunStatus.SUCCESS, PipelineRunStatus.FAILED)
     return next((run for run in list_newest_runs(state, pipeline) if run.status in results), None)
@@ -52,7 +52,7 @@ def map_rotated_secrets(state: State, pipeline: Pipeline, since_s: float) -> dic
 
     The key "" stands for `variables_secret`.
     """
-    config, home = pipeline.spec.stack_config or PipelineStack(), map_namespaces(state, "secrets")
+    config, home = pipeline.spec.stack_config or PipelineStack(), make_namespace_lookup(state, "secrets")
     named = config.secret_variables | ({"": config.variables_secret} if config.variables_secret else {})
 
     def is_rotated(secret: str) -> bool:

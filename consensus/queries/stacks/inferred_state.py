@@ -23,7 +23,7 @@ def infer_current_deploy(state: State, stack: str) -> StackDeploy | None:
     """
     good = [each for each in _list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
     own = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
-    restores = (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_STACK, stack))
+    restores = (state.restores[key] for key in state.get_indexed_keys(lookups.RESTORES_BY_STACK, stack))
     until_s = math.inf
     for row in sorted(restores, key=lambda row: -row.number):
         keeps_code = row.kind == "cluster" and any(each.until_s for each in row.volumes)
@@ -35,25 +35,25 @@ def infer_current_deploy(state: State, stack: str) -> StackDeploy | None:
     return good[-1] if good else None
 
 
-def infer_migrated(state: State, stack: str, app: App | None, revision: int) -> bool:
+def infer_migrations_done(state: State, stack: str, app: App | None, revision: int) -> bool:
     """Return whether a service is at a version that a rollback restored, so its migrations are already done."""
     is_update = app is not None and revision != app.revision
-    if app is not None and not is_update and _is_aborted(state, app):
+    if app is not None and not is_update and _is_rolling_back_to_serving(state, app):
         return True
     rows = _list_deploys(state, stack)
     # A new revision counts as restored only if the rollback itself created it.
     return bool(rows) and rows[-1].rollback_changes is not None and not (is_update and rows[-1].status.is_final)
 
 
-def _is_aborted(state: State, app: App) -> bool:
+def _is_rolling_back_to_serving(state: State, app: App) -> bool:
     """Return whether the app is rolling back to a version that was serving before its stack's running deploy."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.ROLLING_BACK:
         return False
-    rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
+    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(lookups.OPEN_DEPLOYS, app.spec.namespace))
     return any(short(app.name) not in row.down for row in rows)
 
 
 def _list_deploys(state: State, stack: str) -> list[StackDeploy]:
-    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
+    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(lookups.DEPLOYS_BY_STACK, stack))
     return sorted(rows, key=lambda row: row.number)

@@ -17,10 +17,10 @@ from consensus.queries.stacks.stack_deploys import is_migration, list_deploys, l
 from consensus.queries.stacks.stack_state import has_completed, has_succeeded
 from consensus.queries.volumes.volume_groups import list_task_groups
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 
-def must_stay(state: State, app: App, task: Task) -> bool:
+def must_stay_on_node(state: State, app: App, task: Task) -> bool:
     """Return whether the task is a migration that may have started, and so must not be moved or replaced.
 
     This is false once a user has replaced the task. It is also false for a migration that mounts a replicated volume,
@@ -34,16 +34,16 @@ def must_stay(state: State, app: App, task: Task) -> bool:
     return is_migration(state, app) and not any(group.mirrors for group in list_task_groups(state, task))
 
 
-def is_unfinished(state: State, app: App, task: Task) -> bool:
+def is_unfinished_migration(state: State, app: App, task: Task) -> bool:
     """Return whether the task is a migration that must stay on its node, and has not reported its end."""
-    return not task.status.state.terminal and must_stay(state, app, task)
+    return not task.status.state.terminal and must_stay_on_node(state, app, task)
 
 
 def find_lost_node(state: State, app: App) -> Node | None:
     """Return the lost node on which the app's migration was running, or None."""
     for task in state.list_app_tasks(app.name):
         node = state.nodes.get(task.node_id or "")
-        if node is not None and node.status is NodeStatus.LOST and is_unfinished(state, app, task):
+        if node is not None and node.status is NodeStatus.LOST and is_unfinished_migration(state, app, task):
             return node
     return None
 
@@ -52,14 +52,14 @@ def list_running_migrations(state: State, stack: str) -> list[Task]:
     """Return the stack's scheduled migrations that have not ended, except on lost nodes, where they may never end."""
     return [
         task
-        for app in list_labelled(state, "apps", stack, STACK_LABEL, stack)
+        for app in list_rows_by_label(state, "apps", stack, STACK_LABEL, stack)
         if is_migration(state, app) and find_lost_node(state, app) is None
         for task in list_replicas(state, app)
         if task.node_id is not None and not has_ended(task)
     ]
 
 
-def needs_request(state: State, app: App) -> bool:
+def needs_explicit_rerun(state: State, app: App) -> bool:
     """Return whether the app is a migration whose current revision must not rerun when its update is aborted.
 
     This is the case if its last run failed or was lost, or if a queued deploy supersedes it.
@@ -74,7 +74,7 @@ def needs_request(state: State, app: App) -> bool:
     return last in (MigrationStatus.FAILED, MigrationStatus.UNKNOWN)
 
 
-def keeps_result(state: State, app: App) -> bool:
+def reruns_only_on_request(state: State, app: App) -> bool:
     """Return whether the app is a migration or completed one-shot that runs again only on a user's command."""
     if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
         return False

@@ -23,7 +23,7 @@ from consensus.model.operation import Activity, Operation, Step
 from consensus.model.restore import Restore
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.apps.stop_order import may_run
+from consensus.queries.apps.stop_order import may_be_running
 from consensus.queries.backups import restores
 from consensus.queries.nodes.reboots import find_running_reboot
 from consensus.queries.stacks.claims import (
@@ -38,13 +38,13 @@ from consensus.queries.stacks.claims import (
 from consensus.queries.stacks.stack_deploys import is_migration, list_replicas
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.volumes.data_holds import is_held
-from consensus.queries.volumes.volume_groups import list_group_tasks, list_placed_users
+from consensus.queries.volumes.volume_groups import list_group_tasks, list_placed_group_tasks
 from consensus.queries.volumes.writers import awaits_end_of
 from consensus.store import lookups
 from consensus.store.state import State
 
 
-class Rule(Struct, frozen=True):
+class ConflictRule(Struct, frozen=True):
     """A row of the conflict table: the activities that a step waits for, and those during which it is refused.
 
     The step runs concurrently with all other activities.
@@ -63,33 +63,35 @@ _ONE_VOLUME = (_A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.DUMP_LOAD)
 _DATA_WORK = (*_RESTORE, *_ONE_VOLUME, *_UPGRADE)
 _PARTIAL_DATA = (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION)
 
-RULES: Mapping[Step, Rule] = {
-    Step.STACK_BACKUP: Rule(
+RULES: Mapping[Step, ConflictRule] = {
+    Step.STACK_BACKUP: ConflictRule(
         (_A.DEPLOY, _A.HELM_CHANGE, _A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START, _A.UPGRADE_CHECK, *_PARTIAL_DATA)
     ),
-    Step.VOLUME_BACKUP: Rule((*_PARTIAL_DATA, _A.MOVE)),
-    Step.DEPLOY: Rule((_A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START), (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE)),
-    Step.SETTINGS_CHANGE: Rule(
+    Step.VOLUME_BACKUP: ConflictRule((*_PARTIAL_DATA, _A.MOVE)),
+    Step.DEPLOY: ConflictRule(
+        (_A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START), (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE)
+    ),
+    Step.SETTINGS_CHANGE: ConflictRule(
         (_A.MIGRATION,), (*_RESTORE, _A.RESTORE_START, _A.RESTORE_INCOMPLETE, _A.DEPLOY_PENDING)
     ),
-    Step.ROLLOUT: Rule((_A.MIGRATION, _A.DUMP_LOAD), _IRREPLACEABLE),
-    Step.MIGRATION: Rule((_A.POINT_RESTORE, *_PARTIAL_DATA, _A.MOVE)),
-    Step.RESTORE: Rule((), (_A.DUMP_LOAD, *_IRREPLACEABLE)),
-    Step.RESTORE_STOP: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_IRREPLACEABLE, _A.MOVE)),
-    Step.VOLUME_RESTORE: Rule(
+    Step.ROLLOUT: ConflictRule((_A.MIGRATION, _A.DUMP_LOAD), _IRREPLACEABLE),
+    Step.MIGRATION: ConflictRule((_A.POINT_RESTORE, *_PARTIAL_DATA, _A.MOVE)),
+    Step.RESTORE: ConflictRule((), (_A.DUMP_LOAD, *_IRREPLACEABLE)),
+    Step.RESTORE_STOP: ConflictRule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_IRREPLACEABLE, _A.MOVE)),
+    Step.VOLUME_RESTORE: ConflictRule(
         (_A.MIGRATION, *_RESTORE, _A.POINT_RESTORE, *_UPGRADE, _A.MOVE), (_A.VOLUME_RESTORE, _A.DUMP_LOAD, _A.DATA_HOLD)
     ),
-    Step.UNDO: Rule(
+    Step.UNDO: ConflictRule(
         (_A.MIGRATION, *_RESTORE, _A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.MOVE), (_A.DUMP_LOAD, *_IRREPLACEABLE)
     ),
-    Step.UPGRADE: Rule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _IRREPLACEABLE),
-    Step.UPGRADE_CONVERSION: Rule((_A.MIGRATION, _A.MOVE, _A.DATA_HOLD)),
-    Step.MOVE: Rule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
-    Step.VOLUME_DELETE: Rule((), (*_DATA_WORK, _A.MOVE)),
-    Step.DRAIN: Rule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
-    Step.LEAVE: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD, _A.RESTORE_UNDOABLE)),
-    Step.DAEMON_RESTART: Rule((_A.HELM_CHANGE, *_DATA_WORK)),
-    Step.CLUSTER_MAINTENANCE: Rule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
+    Step.UPGRADE: ConflictRule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _IRREPLACEABLE),
+    Step.UPGRADE_CONVERSION: ConflictRule((_A.MIGRATION, _A.MOVE, _A.DATA_HOLD)),
+    Step.MOVE: ConflictRule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
+    Step.VOLUME_DELETE: ConflictRule((), (*_DATA_WORK, _A.MOVE)),
+    Step.DRAIN: ConflictRule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
+    Step.LEAVE: ConflictRule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD, _A.RESTORE_UNDOABLE)),
+    Step.DAEMON_RESTART: ConflictRule((_A.HELM_CHANGE, *_DATA_WORK)),
+    Step.CLUSTER_MAINTENANCE: ConflictRule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
 }
 """The conflict table. The table in the manual is generated from it with `python -m scripts.conflict_table`."""
 
@@ -135,10 +137,10 @@ def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
         return []
     scope = Scope(nodes=frozenset([node_id]))
     claims = (each for stack in list_node_stacks(state, node_id) for each in list_conflicts(state, step, stack, scope))
-    return [each for each in claims if not _is_overridden(state, each, node_id)]
+    return [each for each in claims if not _is_overridden_by_reboot(state, each, node_id)]
 
 
-def _is_overridden(state: State, claim: Claim, node_id: str) -> bool:
+def _is_overridden_by_reboot(state: State, claim: Claim, node_id: str) -> bool:
     """Return whether a reboot with `--accept-gap` overrides a migration's claim.
 
     This keeps a hung migration from blocking the reboot.
@@ -155,7 +157,7 @@ def make_operation_scope(row: Operation) -> Scope | None:
     return Scope(volumes=frozenset(filter(None, [row.volume]))) if row.stack else None
 
 
-def find_switch_conflict(state: State, step: Step, volume: str) -> Claim | None:
+def find_data_replace_conflict(state: State, step: Step, volume: str) -> Claim | None:
     """Return the claim that prevents replacing a volume's data, or None.
 
     There is no conflict if an operation has already waited for and acquired a claim to replace that data.
@@ -173,7 +175,10 @@ def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
     for claim in claims:
         # The databases that load a restore's dumps cannot start until their volumes are in the storage pool.
         is_awaited = claim.activity is Activity.RESTORE_SWAP and state.restores[claim.id].is_swapped
-        if not (_is_overridden(state, claim, group.writer) or (is_awaited and not list_placed_users(state, group))):
+        if not (
+            _is_overridden_by_reboot(state, claim, group.writer)
+            or (is_awaited and not list_placed_group_tasks(state, group))
+        ):
             return claim
     return None
 
@@ -183,7 +188,7 @@ def _is_move_urgent(state: State, group: VolumeGroup) -> bool:
     writer = state.nodes.get(group.writer)
     if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):
         return True
-    if group.promotion is None or group.promotion.node_id != writer.id or list_placed_users(state, group):
+    if group.promotion is None or group.promotion.node_id != writer.id or list_placed_group_tasks(state, group):
         return False
     return any(task.wanted and task.is_unschedulable and not task.run for task in list_group_tasks(state, group))
 
@@ -195,7 +200,7 @@ def find_restore_conflict(state: State, row: Restore) -> Claim | None:
     scope = make_restore_scope(state, row)
     if not (claims := list(list_conflicts(state, Step.RESTORE_STOP, row.stack))):
         return None
-    spared = frozenset(restores.list_spared(state, row))
+    spared = frozenset(restores.list_untouched_workloads(state, row))
     apps = frozenset(spec.name for spec in restores.list_workloads(state, row.stack) if short(spec.name) not in spared)
     touched = Scope(volumes=scope.volumes, apps=apps)
     # A migration cannot finish without its data.
@@ -251,21 +256,21 @@ def find_restart_conflict(state: State, app: App) -> Claim | None:
     if not app.generation or not (migrates or app.spec.all_volumes):
         return None
     old = [task for task in list_replicas(state, app) if task.generation != app.generation]
-    if not old or not all(_may_await_restart(state, task, migrates) for task in old):
+    if not old or not all(_may_delay_restart(state, task, migrates) for task in old):
         return None
     scope = Scope(volumes=list_app_volumes(state, app.name), apps=frozenset([app.name]))
     claims = list_conflicts(state, Step.ROLLOUT, app.spec.namespace, scope)
     # A migration that is waiting for these replicas to end must not block their replacement.
-    return next((each for each in claims if not _awaits_end_of(state, each, old)), None)
+    return next((each for each in claims if not _claim_awaits_tasks(state, each, old)), None)
 
 
-def _may_await_restart(state: State, task: Task, migrates: bool) -> bool:
+def _may_delay_restart(state: State, task: Task, migrates: bool) -> bool:
     if task.node_id is None or is_lost_or_removed(state, task.node_id) or state.nodes[task.node_id].evacuated:
         return False
     return task.status.state <= TaskState.RUNNING if migrates else state.serves(task)
 
 
-def _awaits_end_of(state: State, claim: Claim, tasks: list[Task]) -> bool:
+def _claim_awaits_tasks(state: State, claim: Claim, tasks: list[Task]) -> bool:
     return any(awaits_end_of(own, task) for own in state.list_app_tasks(claim.id) for task in tasks)
 
 
@@ -288,10 +293,10 @@ def is_migration_task(state: State, task: Task) -> bool:
     if not task.run:
         return task.app in state.apps and is_migration(state, state.apps[task.app])
     stack = state.specs[task.app, task.revision].namespace
-    return task.app in state.deployments or task.app in state.get_members(lookups.MIGRATION_JOBS, stack)
+    return task.app in state.deployments or task.app in state.get_indexed_keys(lookups.MIGRATION_JOBS, stack)
 
 
-def find_task_conflict(state: State, task: Task) -> Claim | None:
+def find_migration_conflict(state: State, task: Task) -> Claim | None:
     """Return the claim that prevents a migration or hook from being scheduled. Returns None for other tasks."""
     stack = state.specs[task.app, task.revision].namespace
     if not is_migration_task(state, task):
@@ -302,7 +307,9 @@ def find_task_conflict(state: State, task: Task) -> Claim | None:
         return None
     claims = list_conflicts(state, Step.MIGRATION, stack, Scope(volumes=list_migration_volumes(state, task)))
     # A database that loads a restore's dump may depend on a one-shot, which the restore runs.
-    own = () if restores.is_task_held(state, task) else (Activity.RESTORE_SWAP, Activity.RESTORE_INCOMPLETE)
+    own = (
+        () if restores.is_task_blocked_by_restore(state, task) else (Activity.RESTORE_SWAP, Activity.RESTORE_INCOMPLETE)
+    )
     return next((each for each in claims if each.activity not in own), None)
 
 
@@ -311,4 +318,4 @@ def _has_stopping_run(state: State, app: str) -> bool:
 
     A stopped container keeps running during its grace period, and until the apps that depend on it have stopped.
     """
-    return any(not task.wanted and may_run(state, task) for task in state.list_app_tasks(app))
+    return any(not task.wanted and may_be_running(state, task) for task in state.list_app_tasks(app))

@@ -9,35 +9,39 @@ from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.namespace import short
 from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.queries.backups.restores import list_restores
-from consensus.queries.stacks.stack_deploys import find_row, list_deploys
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
 from consensus.store.state import State
-from consensus.store.tables import list_keys, list_labelled
+from consensus.store.tables import list_keys, list_rows_by_label
 
 EXTERNAL_LABEL = "hivemind.external-volumes"
 """A label on the secret that holds a stack's files.
 
-It lists the objects that the stack created but now declares as external; see `name_entry`.
+It lists the objects that the stack created but now declares as external; see `format_external_label_entry`.
 """
 _KINDS = {"secrets": "secret", "config_files": "config-file"}
 
 
-def name_entry(table: str, key: str) -> str:
+def format_external_label_entry(table: str, key: str) -> str:
     """Return the string that represents a row in the value of `EXTERNAL_LABEL`."""
     return short(key) if table == "volumes" else f"{table}/{short(key)}"
 
 
 def list_owned_objects(state: State, table: str, stack: str) -> list[str]:
     """Return the keys of the rows that are deleted with the stack. A clone also owns its copies of external objects."""
-    files = find_row(state, "secrets", stack, STACK_LABEL)
+    files = find_row_by_name(state, "secrets", stack, STACK_LABEL)
     external = set(() if files is None else files.labels.get(EXTERNAL_LABEL, "").split())
-    created = (key for key in list_created(state, table, stack) if name_entry(table, key) not in external)
-    return sorted({*created, *list_copied(state, table, stack)})
+    created = (
+        key
+        for key in list_deploy_created_keys(state, table, stack)
+        if format_external_label_entry(table, key) not in external
+    )
+    return sorted({*created, *list_clone_created_keys(state, table, stack)})
 
 
-def list_created(state: State, table: str, stack: str) -> list[str]:
+def list_deploy_created_keys(state: State, table: str, stack: str) -> list[str]:
     """Return the keys of the rows that the stack's deploys have created."""
     if table not in _KINDS:
-        return [row.name for row in list_labelled(state, table, stack, STACK_LABEL, stack)]
+        return [row.name for row in list_rows_by_label(state, table, stack, STACK_LABEL, stack)]
     # Before 0.7.0, deploys did not label secrets and config files.
     recorded = {
         (change.name, row.created_at_s)
@@ -53,7 +57,7 @@ def list_created(state: State, table: str, stack: str) -> list[str]:
     return [key for key in list_keys(state, table, stack) if is_created(getattr(state, table)[key])]
 
 
-def list_copied(state: State, table: str, namespace: str) -> list[str]:
+def list_clone_created_keys(state: State, table: str, namespace: str) -> list[str]:
     """Return the keys of the rows that cloning created. Empty if the namespace is not a clone."""
     if (clone := state.clones.get(namespace)) is None:
         return []

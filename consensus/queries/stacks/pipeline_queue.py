@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.model.pipeline_run import PipelineRun
 from consensus.store import lookups
 from consensus.store.state import State
-from consensus.store.tenancy import find_limited_tenant
+from consensus.store.tenancy import find_tenant_with_compute_quota
 
 
 class TenantRunSlots:
@@ -22,7 +22,7 @@ class TenantRunSlots:
                 self.take(run)
 
     def may_begin(self, run: PipelineRun) -> bool:
-        tenant = find_limited_tenant(self._state, run.namespace)
+        tenant = find_tenant_with_compute_quota(self._state, run.namespace)
         return tenant is None or self._taken.get(tenant.id, run.id) == run.id
 
     def take(self, run: PipelineRun) -> None:

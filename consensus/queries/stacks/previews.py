@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from consensus.log.features import OWNERS
 from consensus.model.node import NodeStatus
-from consensus.model.pipeline import Pipeline, is_ref
+from consensus.model.pipeline import Pipeline, is_valid_git_ref
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, Preview, PreviewLink, PreviewSettings, PullRequest
@@ -31,7 +31,7 @@ row.
 _WAITS_FOR_EARLIER = "its earlier containers are still ending"
 
 
-class Step(enum.Enum):
+class PreviewStep(enum.Enum):
     START = enum.auto()
     EXPLAIN = enum.auto()
     """Record the reason why the preview is waiting."""
@@ -42,7 +42,7 @@ class Step(enum.Enum):
     FORGET = enum.auto()
 
 
-def find_settings(state: State, stack: str) -> PreviewSettings | None:
+def find_preview_settings(state: State, stack: str) -> PreviewSettings | None:
     """Return the stack's preview settings, or None if previews are not enabled."""
     pipeline = find_stack_pipeline(state, stack)
     return None if pipeline is None or pipeline.spec.stack_config is None else pipeline.spec.stack_config.previews
@@ -56,7 +56,7 @@ def list_previews(state: State, stack: str) -> list[Preview]:
 
 def explain_exclusion(state: State, stack: str, request: PullRequest) -> str:
     """Return why the stack's settings exclude this pull request from previews, or "" if it qualifies."""
-    pipeline, settings = find_stack_pipeline(state, stack), find_settings(state, stack)
+    pipeline, settings = find_stack_pipeline(state, stack), find_preview_settings(state, stack)
     if pipeline is None or settings is None:
         return f"stack {stack!r} has no previews"
     if request.target != pipeline.spec.branch:
@@ -68,42 +68,47 @@ def explain_exclusion(state: State, stack: str, request: PullRequest) -> str:
 
 def find_expiry_s(state: State, preview: Preview) -> float | None:
     """Return the Unix time at which a preview expires, or None if it has ended or is about to end."""
-    settings = find_settings(state, preview.stack)
+    settings = find_preview_settings(state, preview.stack)
     return None if settings is None or preview.status == "ended" else preview.since_s + duration_s(settings.lifetime)
 
 
-def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None, str]:
+def find_next_preview_step(state: State, preview: Preview, now_s: float) -> tuple[PreviewStep | None, str]:
     """Return the step that is due at Unix time `now_s`, or None, and the message for END and EXPLAIN."""
     if preview.status != "ended":
         if reason := explain_exclusion(state, preview.stack, preview.request):
-            return Step.END, reason
+            return PreviewStep.END, reason
         if now_s >= (find_expiry_s(state, preview) or NEVER):
-            return Step.END, "its lifetime is over"
+            return PreviewStep.END, "its lifetime is over"
     if preview.status == "active":
         return None, ""
     if preview.has_namespace:
         if find_stack_pipeline(state, preview.id) or (
             state.find_preview_tenant(preview) and has_objects(state, preview.id)
         ):
-            return Step.EMPTY if now_s >= preview.retry_at_s else None, ""
+            return PreviewStep.EMPTY if now_s >= preview.retry_at_s else None, ""
         # The tenant isolates the containers until they have ended.
         if not (state.find_preview_tenant(preview) and _has_containers(state, preview.id)):
-            return Step.RELEASE, ""
+            return PreviewStep.RELEASE, ""
     if preview.status == "ended":
-        return Step.FORGET if not preview.has_namespace and now_s >= preview.since_s + ENDED_PREVIEW_TTL_S else None, ""
+        return (
+            PreviewStep.FORGET
+            if not preview.has_namespace and now_s >= preview.since_s + ENDED_PREVIEW_TTL_S
+            else None,
+            "",
+        )
     reason = _WAITS_FOR_EARLIER if preview.has_namespace else _find_blocker(state, preview)
     if not reason:
-        return Step.START, ""
-    return None if reason == preview.message else Step.EXPLAIN, reason
+        return PreviewStep.START, ""
+    return None if reason == preview.message else PreviewStep.EXPLAIN, reason
 
 
-def find_due_s(state: State, preview: Preview, now_s: float) -> float:
+def find_next_check_s(state: State, preview: Preview, now_s: float) -> float:
     """Return the next Unix time after `now_s` at which a step may become due without any other change."""
     times_s = (find_expiry_s(state, preview) or preview.since_s + ENDED_PREVIEW_TTL_S, preview.retry_at_s)
     return min((at_s for at_s in times_s if at_s > now_s), default=NEVER)
 
 
-def find_payer(state: State, parent: Pipeline) -> str:
+def find_quota_tenant(state: State, parent: Pipeline) -> str:
     """Return the id of the tenant whose quotas the previews of `parent` count against, or "" if there is none.
 
     Previews count against the stack's tenant once a tenant member has written the stack's settings, which include the
@@ -113,7 +118,7 @@ def find_payer(state: State, parent: Pipeline) -> str:
     return state.tenant_by_namespace.get(parent.namespace, "") if is_of_team else ""
 
 
-def find_login_namespace(state: State, namespace: str) -> str | None:
+def find_registry_login_stack(state: State, namespace: str) -> str | None:
     """Return the stack whose registry credentials the preview in `namespace` may use.
 
     Returns None if the namespace is not a preview, or is the preview of a fork.
@@ -125,7 +130,7 @@ def find_login_namespace(state: State, namespace: str) -> str | None:
 
 def _find_blocker(state: State, preview: Preview) -> str:
     """Return why a preview cannot start now, or "" if it can."""
-    settings, home = find_settings(state, preview.stack), state.find_tenant(preview.stack)
+    settings, home = find_preview_settings(state, preview.stack), state.find_tenant(preview.stack)
     assert settings is not None
     if sum(row.status == "active" for row in list_previews(state, preview.stack)) >= settings.limit:
         return f"the limit of {settings.limit} is reached"
@@ -135,12 +140,12 @@ def _find_blocker(state: State, preview: Preview) -> str:
         return f"tenant {home.id!r} has nodes of its own, and a preview would run on others"
     if settings.isolated and not any(map(state.filters_packets, state.nodes)):
         return "its isolation needs the network between containers, which no node has; `isolated: false` goes without"
-    if _is_taken(state, preview.id):
+    if _is_namespace_taken(state, preview.id):
         return f"namespace {preview.id!r} is in use"
     return ""
 
 
-def _is_taken(state: State, namespace: str) -> bool:
+def _is_namespace_taken(state: State, namespace: str) -> bool:
     scope = f"namespace/{namespace}"
     return (
         namespace in state.tenants
@@ -158,7 +163,7 @@ def has_objects(state: State, namespace: str) -> bool:
 
 def _has_containers(state: State, namespace: str) -> bool:
     """Return whether a ready node has containers of `namespace`. A lost node must not delay the next preview."""
-    owners = state.find_labelled_owners(namespace, ())
+    owners = state.find_workloads_by_labels(namespace, ())
     tasks = (task for owner in owners for task in state.list_app_tasks(owner))
     own = (task for task in tasks if state.specs[task.app, task.revision].namespace == namespace)
     nodes = (state.nodes.get(task.node_id or "") for task in own)
@@ -192,7 +197,7 @@ def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pip
         build = replace(build, submodules=False, lfs=False)
     own = replace(
         spec,
-        branch=request.branch if is_ref(request.branch) else spec.branch,
+        branch=request.branch if is_valid_git_ref(request.branch) else spec.branch,
         poll_interval=None,
         trigger_config=PipelineTriggers(),
         build_config=build,

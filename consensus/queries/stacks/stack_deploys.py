@@ -14,8 +14,8 @@ from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
-from consensus.queries.apps.dependencies import must_complete
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.apps.dependencies import is_completion_awaited
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.names import find_key
@@ -24,7 +24,7 @@ from consensus.store.state import State
 
 def list_deploys(state: State, stack: str) -> list[StackDeploy]:
     """Return the retained deploys of a stack, the oldest first."""
-    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
+    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(lookups.DEPLOYS_BY_STACK, stack))
     return sorted(rows, key=lambda row: row.number)
 
 
@@ -34,7 +34,7 @@ def find_newest_deploy(state: State, stack: str) -> StackDeploy | None:
 
 
 def find_open_deploy(state: State, stack: str) -> StackDeploy | None:
-    keys = state.get_members(lookups.OPEN_DEPLOYS, stack)
+    keys = state.get_indexed_keys(lookups.OPEN_DEPLOYS, stack)
     return next((state.stack_deploys[key] for key in keys), None)
 
 
@@ -66,15 +66,15 @@ def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]
                     yield spec
 
 
-def find_row(state: State, table: str, stack: str, name: str) -> Any:
+def find_row_by_name(state: State, table: str, stack: str, name: str) -> Any:
     """Return the row of `table` called `name` in the stack's namespace, or None."""
-    key = find_key(map_namespaces(state, table), stack, name)
+    key = find_key(make_namespace_lookup(state, table), stack, name)
     return None if key is None else getattr(state, table)[key]
 
 
 def find_settings_version(state: State, stack: str) -> int:
     """Return the newest version of the stack's settings; 0 if it has none."""
-    row = find_row(state, "secrets", stack, SETTINGS_SECRET) if state.feature_level >= STACK_SETTINGS else None
+    row = find_row_by_name(state, "secrets", stack, SETTINGS_SECRET) if state.feature_level >= STACK_SETTINGS else None
     return 0 if row is None else int(row.version)
 
 
@@ -100,4 +100,4 @@ def is_broken(state: State, app: App) -> bool:
 
 def is_migration(state: State, app: App) -> bool:
     """Return whether the app is a data migration: a one-shot whose completion other apps wait for."""
-    return app.spec.restart.policy != "always" and must_complete(state, app)
+    return app.spec.restart.policy != "always" and is_completion_awaited(state, app)

@@ -13,7 +13,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
-from consensus.model.added_database import find_added_volume
+from consensus.model.added_database import find_added_database_volume
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.cluster_image import image_id
 from consensus.model.job import JobSpec
@@ -21,7 +21,7 @@ from consensus.model.namespace import short
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pipeline_stack import Fingerprints
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_rows_by_label
 
 _PINS = ("image_digest", "image_architectures")
 """These fields follow the image tag, and a new image for the same tag is not drift."""
@@ -42,34 +42,36 @@ class Drift(Struct, frozen=True, kw_only=True):
     fields: list[str] = []
 
 
-def list_members(state: State, stack: str) -> Iterator[tuple[str, AppSpec | JobSpec | NetworkPolicy]]:
+def list_stack_objects(state: State, stack: str) -> Iterator[tuple[str, AppSpec | JobSpec | NetworkPolicy]]:
     """Yield the kind and the spec of each app, job and network policy with the stack's label."""
     for kind, table in (("app", "apps"), ("job", "jobs")):
-        yield from ((kind, row.spec) for row in list_labelled(state, table, stack, STACK_LABEL, stack))
-    yield from (("network-policy", row) for row in list_labelled(state, "network_policies", stack, STACK_LABEL, stack))
+        yield from ((kind, row.spec) for row in list_rows_by_label(state, table, stack, STACK_LABEL, stack))
+    yield from (
+        ("network-policy", row) for row in list_rows_by_label(state, "network_policies", stack, STACK_LABEL, stack)
+    )
 
 
-def take_fingerprints(state: State, stack: str) -> Fingerprints:
+def fingerprint_stack_objects(state: State, stack: str) -> Fingerprints:
     """Return per-field hashes of the stack's objects, and of the config files that they mount."""
     found: Fingerprints = {}
-    for kind, spec in list_members(state, stack):
+    for kind, spec in list_stack_objects(state, stack):
         if HOOK_LABEL in spec.labels:
             continue
-        found[f"{kind}/{short(spec.name)}"] = take_fingerprint(state, spec)
+        found[f"{kind}/{short(spec.name)}"] = fingerprint_spec(state, spec)
         for mount in () if isinstance(spec, NetworkPolicy) else spec.configs:
             if (file := state.config_files.get(mount.name)) is not None:
                 found[f"config-file/{short(file.name)}"] = {"content": _hash(file.version)}
     return found
 
 
-def take_fingerprint(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, str]:
-    fields = _list_fields(state, spec)
+def fingerprint_spec(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, str]:
+    fields = _map_user_controlled_fields(state, spec)
     return {name: _hash(fields[name]) for name in sorted(fields)}
 
 
-def _list_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:
+def _map_user_controlled_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:
     """Return the fields that users control. Default values are omitted, so that newly added fields are not drift."""
-    fields = _drop_pins(msgspec.to_builtins(spec))
+    fields = _drop_image_digests(msgspec.to_builtins(spec))
     for name in _CLUSTER_MANAGED_FIELDS:
         fields.pop(name, None)
     if isinstance(spec, AppSpec) and (spec.autoscale is not None or spec.mode == "global"):
@@ -82,9 +84,11 @@ def _list_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[
     return fields
 
 
-def _drop_pins(fields: dict[str, Any]) -> dict[str, Any]:
+def _drop_image_digests(fields: dict[str, Any]) -> dict[str, Any]:
     kept = {name: value for name, value in fields.items() if name not in _PINS}
-    return kept | {name: list(map(_drop_pins, kept[name])) for name in ("sidecars", "init_containers") if name in kept}
+    return kept | {
+        name: list(map(_drop_image_digests, kept[name])) for name in ("sidecars", "init_containers") if name in kept
+    }
 
 
 def _hash(value: object) -> str:
@@ -96,15 +100,20 @@ def list_drift(state: State, stack: str, deployed: Fingerprints) -> list[Drift]:
 
     The image of a database added through settings is ignored, because no deploy reverts it.
     """
-    present = take_fingerprints(state, stack)
-    for kind, spec in list_members(state, stack):
+    present = fingerprint_stack_objects(state, stack)
+    for kind, spec in list_stack_objects(state, stack):
         key = f"{kind}/{short(spec.name)}"
-        if isinstance(spec, AppSpec) and find_added_volume(spec) is not None and key in deployed and key in present:
+        if (
+            isinstance(spec, AppSpec)
+            and find_added_database_volume(spec) is not None
+            and key in deployed
+            and key in present
+        ):
             present[key]["image"] = deployed[key]["image"]
-    return find_drift(deployed, present)
+    return compare_fingerprints(deployed, present)
 
 
-def find_drift(deployed: Fingerprints, present: Fingerprints) -> list[Drift]:
+def compare_fingerprints(deployed: Fingerprints, present: Fingerprints) -> list[Drift]:
     """Compare a deploy's fingerprints with the current ones, and return the differences."""
     found = []
     for key in sorted(deployed.keys() | present.keys()):

@@ -22,7 +22,7 @@ from consensus.store.state import State
 _MAX_NAMED = 5
 
 
-class Entry(Struct, frozen=True):
+class HistoryEntry(Struct, frozen=True):
     """One entry in a stack's history: a deploy, a restore or a build.
 
     `position` is None for a build in progress, which may still become a deploy. `run` is the associated pipeline run,
@@ -41,10 +41,10 @@ class Entry(Struct, frozen=True):
         return f"{deploy}.{later}" if later else str(deploy)
 
 
-def list_entries(state: State, stack: str) -> list[Entry]:
+def list_history_entries(state: State, stack: str) -> list[HistoryEntry]:
     """Return the retained entries, the oldest first."""
     deploys, runs = list_deploys(state, stack), _map_runs(state, stack)
-    entries = [Entry((row.number, 0), row, runs.get(row.source.run_id)) for row in deploys]
+    entries = [HistoryEntry((row.number, 0), row, runs.get(row.source.run_id)) for row in deploys]
     submitted = {row.source.run_id for row in deploys}
     builds = sorted((run for run in runs.values() if run.id not in submitted), key=lambda run: run.number)
     failed = [run for run in builds if is_failed_build(run)]
@@ -55,22 +55,22 @@ def list_entries(state: State, stack: str) -> list[Entry]:
         if position is None:
             # The row is from before 0.7.0, or is the run of a deploy that is no longer retained.
             after = max((each.number for each in deploys if each.created_at_s <= row.created_at_s), default=0)
-            if isinstance(row, PipelineRun) and deploys and _find_next(deploys, after) != after + 1:
+            if isinstance(row, PipelineRun) and deploys and _find_next_deploy_number(deploys, after) != after + 1:
                 continue
             counts[after] += 1
             position = after, counts[after]
-        entries.append(Entry(position, row, row if isinstance(row, PipelineRun) else None))
+        entries.append(HistoryEntry(position, row, row if isinstance(row, PipelineRun) else None))
     entries.sort(key=lambda entry: entry.position or (0, 0))
-    return [*entries, *(Entry(None, run, run) for run in builds if not run.status.ended)]
+    return [*entries, *(HistoryEntry(None, run, run) for run in builds if not run.status.ended)]
 
 
-def _find_next(deploys: list[StackDeploy], number: int) -> int:
+def _find_next_deploy_number(deploys: list[StackDeploy], number: int) -> int:
     return next((each.number for each in deploys if each.number > number), number + 1)
 
 
 def _map_runs(state: State, stack: str) -> dict[str, PipelineRun]:
     pipeline = find_stack_pipeline(state, stack)
-    keys = () if pipeline is None else state.get_members(lookups.RUNS_BY_PIPELINE, pipeline.name)
+    keys = () if pipeline is None else state.get_indexed_keys(lookups.RUNS_BY_PIPELINE, pipeline.name)
     return {key: state.pipeline_runs[key] for key in keys}
 
 
@@ -82,9 +82,11 @@ def is_failed_build(run: PipelineRun) -> bool:
     return run.status is PipelineRunStatus.FAILED or (run.status is PipelineRunStatus.CANCELED and bool(run.node_id))
 
 
-def choose_position(state: State, stack: str) -> HistoryPosition:
+def find_next_history_position(state: State, stack: str) -> HistoryPosition:
     """Return the history position for the next entry that is not a deploy."""
-    deploy, later = max((entry.position for entry in list_entries(state, stack) if entry.position), default=(0, 0))
+    deploy, later = max(
+        (entry.position for entry in list_history_entries(state, stack) if entry.position), default=(0, 0)
+    )
     return deploy, later + 1
 
 

@@ -19,10 +19,10 @@ def find_rendering(state: State, stack: str) -> Rendering | None:
     if row is None or row.rendering is None:
         return None
     apps = row.rendering.apps | {name: each.spec for name, each in row.updates.items()}
-    return replace(row.rendering, apps=apps, unapplied=list_unapplied(state, stack))
+    return replace(row.rendering, apps=apps, unapplied=list_unapplied_changes(state, stack))
 
 
-def list_unapplied(state: State, stack: str) -> tuple[Unapplied, ...]:
+def list_unapplied_changes(state: State, stack: str) -> tuple[Unapplied, ...]:
     """Return the requested changes that are not in effect in the stack's services.
 
     A `setting` entry without a name represents all settings that no deploy has rendered yet.

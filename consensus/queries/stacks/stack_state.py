@@ -30,7 +30,7 @@ def has_succeeded(state: State, app: App) -> bool:
     return (row is not None and row.completed.get(short(app.name)) == app.revision) or has_completed(state, app)
 
 
-def has_started(state: State, app: App, revision: int) -> bool:
+def has_passed_migrations(state: State, app: App, revision: int) -> bool:
     """Return whether this revision's own migrations had already finished when a newer deploy began."""
     row = state.stack_states.get(app.spec.namespace)
     return row is not None and row.started.get(short(app.name)) == revision
@@ -42,27 +42,27 @@ def is_removed_by_deploy(state: State, stack: str, key: str) -> bool:
     return key not in state.apps and row is not None and row.baseline is not None and short(key) in row.baseline.apps
 
 
-def returns_to_stop(state: State, app: App) -> bool:
+def rolls_back_to_stopped(state: State, app: App) -> bool:
     """Return whether a rollback in progress returns the app to the stopped state that it had before the deploy."""
     row = state.stack_states.get(app.spec.namespace)
     if row is None or row.baseline is None or short(app.name) not in row.baseline.stopped:
         return False
-    keys = state.get_members(lookups.OPEN_DEPLOYS, row.stack)
+    keys = state.get_indexed_keys(lookups.OPEN_DEPLOYS, row.stack)
     return any(state.stack_deploys[key].status is StackDeployStatus.ROLLING_BACK for key in keys)
 
 
-def list_tracked_runs(state: State, app: App) -> Iterator[Migration]:
+def list_migration_records(state: State, app: App) -> Iterator[Migration]:
     """Yield the migration record of each deploy in which the app runs, or will run, as a migration."""
     name = short(app.name)
-    for key in state.get_members(lookups.DEPLOYS_BY_MIGRATION, (app.spec.namespace, name)):
+    for key in state.get_indexed_keys(lookups.DEPLOYS_BY_MIGRATION, (app.spec.namespace, name)):
         yield state.stack_deploys[key].migrations[name]
 
 
-def is_withheld(state: State, app: App) -> bool:
+def is_blocked_by_rollback(state: State, app: App) -> bool:
     """Return whether the app is a migration that must not start, because its deploy is about to be rolled back."""
-    if not any(each.status is MigrationStatus.PENDING for each in list_tracked_runs(state, app)):
+    if not any(each.status is MigrationStatus.PENDING for each in list_migration_records(state, app)):
         return False
-    rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
+    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(lookups.OPEN_DEPLOYS, app.spec.namespace))
     return any(map(_awaits_rollback, rows))
 
 

@@ -20,13 +20,13 @@ from consensus.queries.backups.restores import find_open_restore
 from consensus.queries.stacks import operations
 from consensus.queries.stacks.claims import Claim, is_alive, list_operations
 from consensus.queries.stacks.stack_deploys import find_open_deploy
-from consensus.queries.volumes.databases import find_present_data
+from consensus.queries.volumes.databases import find_current_data_facts
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 
-class Waiter(Struct, frozen=True):
+class WaitingOperation(Struct, frozen=True):
     """An operation that is waiting for another one.
 
     `awaited` describes the blocking operation, including the command that cancels it.
@@ -39,42 +39,46 @@ class Waiter(Struct, frozen=True):
         return f"{self.title} is waiting for {self.awaited}"
 
 
-def list_waiters(state: State, stack: str, now_s: float) -> list[Waiter]:
+def list_waiters(state: State, stack: str, now_s: float) -> list[WaitingOperation]:
     """Return the operations in a namespace that are waiting for another operation."""
     schedules = list_keys(state, "backup_schedules", stack)
-    backups = (each for key in schedules for each in list_schedule_waiters(state, key, now_s))
-    return [*list_unscheduled_waiters(state, stack, now_s), *backups]
+    backups = (each for key in schedules for each in list_waiting_volume_backups(state, key, now_s))
+    return [*list_waiters_except_schedules(state, stack, now_s), *backups]
 
 
-def list_schedule_waiters(state: State, key: str, now_s: float) -> list[Waiter]:
+def list_waiting_volume_backups(state: State, key: str, now_s: float) -> list[WaitingOperation]:
     """Return the due backup of a volume's backup schedule, if it is waiting for another operation."""
     schedule = state.backup_schedules[key]
-    claim = find_awaited_by_backup(state, schedule, now_s)
-    return [Waiter(f"the backup of volume {short(schedule.spec.volume)}", claim.describe())] if claim else []
+    claim = find_backup_blocker(state, schedule, now_s)
+    return [WaitingOperation(f"the backup of volume {short(schedule.spec.volume)}", claim.describe())] if claim else []
 
 
-def list_unscheduled_waiters(state: State, stack: str, now_s: float) -> list[Waiter]:
+def list_waiters_except_schedules(state: State, stack: str, now_s: float) -> list[WaitingOperation]:
     """Like `list_waiters`, but without the backups of volume backup schedules."""
-    waiters = [Waiter(title, claim.describe()) for title, claim in _list_claimants(state, stack, now_s) if claim]
+    waiters = [
+        WaitingOperation(title, claim.describe())
+        for title, claim in _list_due_steps_and_blockers(state, stack, now_s)
+        if claim
+    ]
     for key in state.find(lookups.ACTIVE_UPGRADES, stack):
-        if awaited := describe_awaited_by_upgrade(state, state.databases[key]):
-            waiters.append(Waiter(f"the upgrade of database {short(key)}", awaited))
+        if awaited := describe_upgrade_blocker(state, state.databases[key]):
+            waiters.append(WaitingOperation(f"the upgrade of database {short(key)}", awaited))
     hooked = (key for key in state.find(lookups.ACTIVE_ROLLOUTS, stack) if state.deployments[key].hook_runs)
     owners = (*state.find(lookups.APPS_BY_STACK, stack), *state.find(lookups.MIGRATION_JOBS, stack), *hooked)
     for owner in owners if state.unplaced_task_ids else ():
         waits = (task.waits_for for task in state.list_app_tasks(owner) if task.wanted and task.node_id is None)
         if wait := next((each for each in waits if isinstance(each, AwaitsOperation)), None):
-            waiters.append(Waiter(f"the migration {short(owner)}", wait.description))
+            waiters.append(WaitingOperation(f"the migration {short(owner)}", wait.description))
     return waiters
 
 
-def list_node_waiters(state: State, node_id: str) -> list[Waiter]:
+def list_node_waiters(state: State, node_id: str) -> list[WaitingOperation]:
     """Return an entry for each operation that the node's drain is waiting for."""
     claims = operations.list_node_conflicts(state, Step.DRAIN, node_id) if state.nodes[node_id].draining else ()
-    return [Waiter(f"the drain of node {node_id}", each.describe()) for each in claims]
+    return [WaitingOperation(f"the drain of node {node_id}", each.describe()) for each in claims]
 
 
-def describe_awaited_by_upgrade(state: State, database: Database) -> str:
+def describe_upgrade_blocker(state: State, database: Database) -> str:
     """Describe what a database's major upgrade is waiting for, or return "" if it is not waiting."""
     if database.upgrade is None or not database.upgrade.waits:
         return ""
@@ -83,10 +87,10 @@ def describe_awaited_by_upgrade(state: State, database: Database) -> str:
         return claim.describe()
     if step is Step.UPGRADE and (rollout := state.apps[database.app].rollout):
         return f"the update of {short(database.app)} (`hivemind deployment rollback {rollout}` ends it)"
-    return "" if find_present_data(state, database) else "the database to start with its present data"
+    return "" if find_current_data_facts(state, database) else "the database to start with its present data"
 
 
-def find_awaited_by_backup(state: State, schedule: BackupSchedule, now_s: float) -> Claim | None:
+def find_backup_blocker(state: State, schedule: BackupSchedule, now_s: float) -> Claim | None:
     """Return the claim that blocks a volume's due backup, or None."""
     spec = schedule.spec
     if schedule.running is not None or (spec.suspended and not schedule.is_requested):
@@ -97,7 +101,7 @@ def find_awaited_by_backup(state: State, schedule: BackupSchedule, now_s: float)
     return claim if next_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s) <= now_s else None
 
 
-def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[str, Claim | None]]:
+def _list_due_steps_and_blockers(state: State, stack: str, now_s: float) -> Iterator[tuple[str, Claim | None]]:
     """Yield (description, blocking claim or None) for each operation whose next step is due."""
     restore, deploy = find_open_restore(state, stack), find_open_deploy(state, stack)
     if restore and restore.status is RestoreStatus.FETCHING and all(each.is_fetched for each in restore.volumes):
@@ -119,10 +123,14 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
     for group in map(state.volume_groups.__getitem__, state.find(lookups.MOVING_GROUPS, stack)):
         yield f"the move of volume {short(group.volumes[0])}", operations.find_move_conflict(state, group)
     backup = stack_backups.get_stack_backup(state, stack)
-    if state.backup_policy is None or backup.running is not None or not stack_backups.is_covered(state, stack):
+    if (
+        state.backup_policy is None
+        or backup.running is not None
+        or not stack_backups.is_covered_by_policy(state, stack)
+    ):
         return
     claim = operations.find_conflict(state, Step.STACK_BACKUP, stack)
-    if claim is not None and (backup.is_requested or stack_backups.compute_due_s(state, stack, now_s) <= now_s):
+    if claim is not None and (backup.is_requested or stack_backups.compute_next_backup_s(state, stack, now_s) <= now_s):
         yield "the backup", claim
 
 
@@ -139,5 +147,5 @@ def list_busy_stacks(state: State) -> set[str]:
     )
     stacks = {stack for lookup in busy for stack in state.list_terms(lookup)}
     stacks.update(state.list_terms(lookups.RESTORES_BY_STACK))
-    loading = (state.live_copies[key].volume for key in state.get_members(lookups.LOADING_COPIES, True))
+    loading = (state.live_copies[key].volume for key in state.get_indexed_keys(lookups.LOADING_COPIES, True))
     return stacks.union(state.volumes[key].namespace for key in loading if key in state.volumes) - {""}

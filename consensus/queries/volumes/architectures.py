@@ -44,7 +44,7 @@ def warn_of_move(state: State, volumes: Collection[str], writer: str | None, nod
     if not has_different_architecture(state, writer, node_id):
         return []
     other = f"node {node_id} is {find_architecture(state, node_id)}"
-    return [f"{_describe_data(volumes, find_architecture(state, writer))}, and {other}: {_ADVICE}"]
+    return [f"{_describe_data_origin(volumes, find_architecture(state, writer))}, and {other}: {_ADVICE}"]
 
 
 def warn_of_restore(point: RecoveryPoint, list_targets: Callable[[str], Iterable[str]]) -> Iterator[str]:
@@ -59,10 +59,10 @@ def warn_of_restore(point: RecoveryPoint, list_targets: Callable[[str], Iterable
             if target and target != entry.architecture:
                 changes[entry.architecture, target].add(entry.name)
     for (written, target), names in sorted(changes.items()):
-        yield f"{_describe_data(names, written)}, and may be restored on {target}: {_ADVICE}"
+        yield f"{_describe_data_origin(names, written)}, and may be restored on {target}: {_ADVICE}"
 
 
-def _describe_data(volumes: Collection[str], written: str) -> str:
+def _describe_data_origin(volumes: Collection[str], written: str) -> str:
     names = sorted(map(short, volumes))
     more = f" and {len(names) - _MAX_NAMED} more" if names[_MAX_NAMED:] else ""
     return f"the data of volume{'s' * (len(names) > 1)} {', '.join(names[:_MAX_NAMED])}{more} was written on {written}"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from consensus.log.features import VOLUME_COPIES
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import REASONS, KeptCopy, LiveCopy, live_id
+from consensus.model.copy_record import REASONS, KeptCopy, LiveCopy, live_copy_id
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
@@ -17,13 +17,13 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 
-def records_copies(state: State) -> bool:
+def tracks_volume_copies(state: State) -> bool:
     """Return whether the cluster tracks volume copies, which it does once all nodes are upgraded."""
     return state.feature_level >= VOLUME_COPIES
 
 
 def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy | None:
-    return None if node_id is None else state.live_copies.get(live_id(volume, node_id))
+    return None if node_id is None else state.live_copies.get(live_copy_id(volume, node_id))
 
 
 def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
@@ -41,7 +41,7 @@ def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
 def list_full_volumes(state: State) -> list[tuple[str, str]]:
     """Return the sorted (volume, node id) pairs of all alerts about full volumes.
 
-    The alerts' subjects have the format of `live_id`.
+    The alerts' subjects have the format of `live_copy_id`.
     """
     parts = (alert.topic[1].partition("@") for alert in state.list_alerts(AlertKind.VOLUME_FULL))
     return sorted((volume, node_id) for volume, _, node_id in parts)
@@ -57,7 +57,7 @@ def is_lost_or_removed(state: State, node_id: str) -> bool:
     return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
 
 
-def list_active_users(state: State, volume: str) -> list[Task]:
+def list_tasks_using_volume(state: State, volume: str) -> list[Task]:
     """Return the tasks that mount a volume, excluding the tasks of finished runs.
 
     An ended attempt of an unfinished run counts, because the next attempt is about to start.
@@ -69,15 +69,15 @@ def list_active_users(state: State, volume: str) -> list[Task]:
     ]
 
 
-def list_blocking_users(state: State, volume: Volume, node_id: str | None) -> list[Task]:
+def list_tasks_blocking_replace(state: State, volume: Volume, node_id: str | None) -> list[Task]:
     """Return the tasks that must be stopped before the volume's data is replaced on `node_id`.
 
     Tasks that are only waiting for missing data, or for data on a removed node, need not be stopped.
     """
-    if not records_copies(state):
+    if not tracks_volume_copies(state):
         # Older nodes also count finished runs, and all nodes must apply a command identically.
         return state.list_volume_users(volume.name)
-    users, home = list_active_users(state, volume.name), volume.node_id
+    users, home = list_tasks_using_volume(state, volume.name), volume.node_id
     if home is None:
         return users
     copy = find_live_copy(state, volume.name, home)
@@ -108,7 +108,7 @@ def suggest_promotion(state: State, volume: Volume) -> str:
     return f"go on with the copy on node {' or '.join(nodes)} with {command}"
 
 
-def describe_reason(copy: KeptCopy) -> str:
+def describe_why_kept(copy: KeptCopy) -> str:
     """Describe why a kept copy is not in use."""
     if copy.base is not None:
         return f"the volume failed over; {describe_comparison(copy)}"
@@ -117,11 +117,11 @@ def describe_reason(copy: KeptCopy) -> str:
     return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
 
 
-def describe_kept(copy: KeptCopy) -> str:
+def describe_kept_copy(copy: KeptCopy) -> str:
     """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
     name, rest = short(copy.volume), f"-n {copy.namespace}"
     return (
-        f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_reason(copy)}):"
+        f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_why_kept(copy)}):"
         f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
         f" use it with `hivemind volume kept restore {copy.id} {rest}`,"
         f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"
@@ -139,7 +139,7 @@ def describe_unreachable_data(state: State, volume: Volume) -> str:
     if copy is not None and copy.status == "new":
         return ""
     data = f"Node {home} is unreachable, and may have newer data of volume {short(volume.name)}."
-    if not records_copies(state):
+    if not tracks_volume_copies(state):
         return f"{data} Upgrade that machine before it returns: an older version deletes the data."
     return (
         f"{data} That data is not deleted: when the machine returns, it is a kept copy, which you can read, restore or"

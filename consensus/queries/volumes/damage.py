@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.copy_record import live_id
+from consensus.model.copy_record import live_copy_id
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import DamagedVolume, VolumeGroup
 from consensus.queries.alerts import Problem
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
-from consensus.queries.volumes.durable_responses import is_gated, requires_mirror
+from consensus.queries.volumes.durable_responses import delays_responses, requires_mirror
 from consensus.queries.volumes.volume_groups import find_group, is_damaged, list_intact_mirrors
 from consensus.store.state import State
 
@@ -27,7 +27,7 @@ def explain_delayed_rebuild(state: State, group: VolumeGroup, volume: str, node_
     """Return why the damaged mirror on `node_id` cannot be rebuilt now, or "" if it can."""
     if is_damaged(state, [volume], group.writer):
         return f"the data on node {group.writer} is damaged, too"
-    is_needed = is_gated(state, group) and requires_mirror(state, group.namespace)
+    is_needed = delays_responses(state, group) and requires_mirror(state, group.namespace)
     if is_needed and group.in_sync_ids == [node_id] and (group.handover is None or group.handover.to != node_id):
         return "`without_copy: wait` would stall writes meanwhile; add a replica, or unset that option for now"
     return ""
@@ -46,8 +46,8 @@ def list_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem
             )
             yield (AlertKind.POOL_DAMAGED, node_id), Problem(Severity.WARNING, f"node/{node_id}", message)
         for name, found in pool.damage.volumes.items():
-            if name in state.volumes and (problem := _describe(state, state.volumes[name], node_id, found)):
-                yield (AlertKind.VOLUME_DAMAGED, live_id(name, node_id)), problem
+            if name in state.volumes and (problem := _make_damage_problem(state, state.volumes[name], node_id, found)):
+                yield (AlertKind.VOLUME_DAMAGED, live_copy_id(name, node_id)), problem
 
 
 def list_recent_damage(state: State, now_s: float) -> Iterator[tuple[tuple[AlertKind, str], Problem, float]]:
@@ -66,7 +66,7 @@ def list_recent_damage(state: State, now_s: float) -> Iterator[tuple[tuple[Alert
             yield (AlertKind.VOLUME_DAMAGED, alert.topic[1]), problem, alert.created_at_s + MIN_ALERT_DURATION_S
 
 
-def _describe(state: State, volume: Volume, node_id: str, found: DamagedVolume) -> Problem | None:
+def _make_damage_problem(state: State, volume: Volume, node_id: str, found: DamagedVolume) -> Problem | None:
     more = found.count - len(found.files)
     files = ", ".join(found.files) + (f" and {more} more" if more else "")
     damage = f"volume {volume.namespace}/{short(volume.name)} on node {node_id} has unreadable files: {files}"

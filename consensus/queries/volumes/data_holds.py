@@ -40,7 +40,7 @@ def list_endangered_tasks(state: State, key: str) -> list[Task]:
 
 def list_held_tasks(state: State, key: str) -> list[Task]:
     """Return the replicas that must not be replaced. Replicas on a lost node are not held, so they can fail over."""
-    tasks = list_endangered_tasks(state, key) if KIND.id_of(key) in state.alerts else []
+    tasks = list_endangered_tasks(state, key) if KIND.get_lifecycle_id(key) in state.alerts else []
     return [task for task in tasks if task.node_id is not None and not is_lost_or_removed(state, task.node_id)]
 
 
@@ -54,11 +54,11 @@ def list_held_apps(state: State) -> list[str]:
     return [key for key in keys if is_held(state, key)]
 
 
-def explain_hold(key: str) -> str:
+def explain_data_hold(key: str) -> str:
     """Return the message that explains why an operation skips the held app or is refused."""
     return (
         f"{short(key)} is held as it is, because it writes outside its volume and a new container would lose that data;"
-        f" `hivemind alert info {KIND.id_of(key)}` shows how to save it"
+        f" `hivemind alert info {KIND.get_lifecycle_id(key)}` shows how to save it"
     )
 
 
@@ -66,7 +66,7 @@ def advise_rescue(state: State, key: str, container: str, found: MisplacedDirect
     """Return the alert message with the steps to save the data. `container` is a sidecar, or "" for the main one."""
     stack = state.apps[key].spec.namespace
     app = format_for_command(key, stack)
-    clients = " ".join(sorted(map(short, state.get_members(lookups.APPS_BY_DEPENDENCY, key)))) or "SERVICE"
+    clients = " ".join(sorted(map(short, state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, key)))) or "SERVICE"
     target = f"{app} -c {container}" if container else app
     if found.is_postgres:
         dump = f"Dump it: `hivemind exec {target} -- sh -ec {shlex.quote(_DUMP)} > {_DUMP_FILE}`"

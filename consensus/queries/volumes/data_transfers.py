@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store.state import State
@@ -34,30 +34,32 @@ def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[Volume
     base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
     declared = {(short(each.name), normalize_path(each.mount_path)) for each in (() if base is None else base.volumes)}
     return [
-        each for each in _list_whole_mounts(spec) if (short(each.name), normalize_path(each.mount_path)) not in declared
+        each
+        for each in _list_writable_volume_mounts(spec)
+        if (short(each.name), normalize_path(each.mount_path)) not in declared
     ]
 
 
-def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
+def list_mounts_hiding_files(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
     """Return the added mounts of `after` that would hide files in the container or an anonymous volume of `before`."""
-    return _select_covering(before, list_added_mounts(source, after))
+    return _select_mounts_hiding_files(before, list_added_mounts(source, after))
 
 
-def list_returning_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
+def list_readded_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
     """Return the re-added mounts of previously used volumes that would hide files, as after a rollback."""
     if STACK_LABEL not in after.labels:
         return []
-    had = {each.name for each in _list_whole_mounts(before)}
-    whole = [each for each in _list_whole_mounts(after) if each.name not in had]
+    had = {each.name for each in _list_writable_volume_mounts(before)}
+    whole = [each for each in _list_writable_volume_mounts(after) if each.name not in had]
     used = [each for each in whole if (volume := state.volumes.get(each.name)) is not None and volume.node_id]
-    return _select_covering(before, used)
+    return _select_mounts_hiding_files(before, used)
 
 
-def _list_whole_mounts(spec: AppSpec) -> list[VolumeMount]:
+def _list_writable_volume_mounts(spec: AppSpec) -> list[VolumeMount]:
     return [each for each in spec.volumes if not each.read_only and each.sub_path is None]
 
 
-def _select_covering(before: AppSpec, mounts: list[VolumeMount]) -> list[VolumeMount]:
+def _select_mounts_hiding_files(before: AppSpec, mounts: list[VolumeMount]) -> list[VolumeMount]:
     mounted = list_mounted_paths(before) if mounts else []
     return [mount for mount in mounts if not any(is_within(mount.mount_path, path) for path in mounted)]
 
@@ -79,7 +81,7 @@ def has_several_replicas(app: App) -> bool:
     return app.spec.replicas > 1 or app.spec.is_global
 
 
-def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
+def explain_unsavable_files(state: State, task: Task, mount: VolumeMount) -> str:
     """Return why the replica's files that a new mount would hide cannot be saved at all, or "" if they can."""
     node = state.nodes.get(task.node_id or "")
     if node is None or is_lost_or_removed(state, node.id):
@@ -94,7 +96,7 @@ def explain_no_copy(state: State, task: Task, mount: VolumeMount) -> str:
     return ""
 
 
-def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
+def explain_unfillable_volume(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
     """Return why the files that a new mount would hide cannot be copied into its volume, or "" if they can.
 
     Such files are saved as a separate retained copy instead.
@@ -124,13 +126,15 @@ def explain_no_filling(state: State, app: App, spec: AppSpec, mount: VolumeMount
 
 def _find_volume(state: State, task: Task, mount: VolumeMount) -> Volume | None:
     stack = state.specs[task.app, task.revision].namespace
-    volume: Volume | None = find_row(state, "volumes", stack, short(mount.name))
+    volume: Volume | None = find_row_by_name(state, "volumes", stack, short(mount.name))
     return volume
 
 
 def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:
     """Return the pending transfer that will fill the volume, or None."""
-    return next((row for row in state.data_transfers.values() if row.status == "pending" and row.fills(volume)), None)
+    return next(
+        (row for row in state.data_transfers.values() if row.status == "pending" and row.fills_volume(volume)), None
+    )
 
 
 def is_copying(state: State, task: Task) -> bool:

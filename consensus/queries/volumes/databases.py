@@ -12,11 +12,11 @@ from consensus.log.features import ANNOUNCED_SERVERS
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE
-from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_major
+from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_postgres_major
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import format_for_command, short
-from consensus.model.postgres_options import forbids_slots, read_options
+from consensus.model.postgres_options import forbids_replication_slots, parse_postgres_options
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.backups.stack_backups import archives_wal
@@ -30,7 +30,7 @@ def find_data_group(state: State, database: Database) -> VolumeGroup | None:
     return None if database.data is None else find_group(state, database.data.volume)
 
 
-def find_stream(state: State, database: Database) -> WalStream | None:
+def find_wal_stream(state: State, database: Database) -> WalStream | None:
     """Return the database's WAL stream, or None if the volumes' writer, data or mirrors changed after it began."""
     stream, group = database.stream, find_data_group(state, database)
     if stream is None or group is None or (stream.group, stream.epoch) != (group.id, group.epoch):
@@ -40,28 +40,28 @@ def find_stream(state: State, database: Database) -> WalStream | None:
 
 def find_synchronous_node(state: State, database: Database) -> str:
     """Return the node other than the writer that has every acknowledged commit, or "" if none is known to."""
-    stream, group = find_stream(state, database), find_data_group(state, database)
+    stream, group = find_wal_stream(state, database), find_data_group(state, database)
     if stream is None or group is None or not stream.is_confirmed:
         return ""
     return stream.node_id if Mirror(stream.node_id, current=True) in group.mirrors else ""
 
 
-def may_commit_alone(state: State, database: Database, task: Task) -> bool:
+def may_commit_unreplicated(state: State, database: Database, task: Task) -> bool:
     """Return whether the task may run the server without the spec's `database` setting, as during a rollout.
 
     Such a server could acknowledge commits that no mirror has.
     """
-    return _is_at_data(state, database, task) and state.specs[task.app, task.revision].database is None
+    return _is_on_data_node(state, database, task) and state.specs[task.app, task.revision].database is None
 
 
-def is_unobserved(state: State, database: Database, task: Task) -> bool:
+def may_run_unverified_server(state: State, database: Database, task: Task) -> bool:
     """Return whether the task may be running a different server than the one that sends the WAL stream.
 
     That server's arguments, mounts and files are unknown until the node's daemon has connected to it, and by then
     clients can already connect and commit.
     """
     is_other = database.stream is not None and database.stream.task_id not in ("", task.id)
-    return is_other and _is_at_data(state, database, task)
+    return is_other and _is_on_data_node(state, database, task)
 
 
 def ends_confirmation(state: State, database: Database, task: Task) -> bool:
@@ -71,7 +71,7 @@ def ends_confirmation(state: State, database: Database, task: Task) -> bool:
     already have been dead when the task was placed.
     """
     is_starting = state.feature_level < ANNOUNCED_SERVERS or task.status.state >= TaskState.STARTING
-    return is_starting and is_unobserved(state, database, task)
+    return is_starting and may_run_unverified_server(state, database, task)
 
 
 def must_announce_start(state: State, task: Task) -> bool:
@@ -83,23 +83,26 @@ def must_announce_start(state: State, task: Task) -> bool:
     if database is None or database.stream is None or not database.stream.is_confirmed:
         return False
     # The replicated state may still show the failure of an earlier attempt.
-    return is_unobserved(state, database, replace(task, status=TaskStatus(state=TaskState.STARTING)))
+    return may_run_unverified_server(state, database, replace(task, status=TaskStatus(state=TaskState.STARTING)))
 
 
-def may_confirm(state: State, database: Database) -> bool:
+def may_confirm_wal_stream(state: State, database: Database) -> bool:
     """Return whether the stream may be confirmed, because no replica could acknowledge commits that bypass it."""
     tasks = state.list_app_tasks(database.app)
-    return not any(may_commit_alone(state, database, task) or is_unobserved(state, database, task) for task in tasks)
+    return not any(
+        may_commit_unreplicated(state, database, task) or may_run_unverified_server(state, database, task)
+        for task in tasks
+    )
 
 
 def find_server_task(state: State, database: Database) -> Task | None:
     """Return the database's running replica on the node that holds its data, or None."""
     running = (task for task in state.list_app_tasks(database.app) if task.status.state is TaskState.RUNNING)
-    found = (task for task in running if _is_at_data(state, database, task))
+    found = (task for task in running if _is_on_data_node(state, database, task))
     return max(found, key=lambda task: (task.wanted, task.id), default=None)
 
 
-def _is_at_data(state: State, database: Database, task: Task) -> bool:
+def _is_on_data_node(state: State, database: Database, task: Task) -> bool:
     if database.data is None or task.run or task.status.state.terminal:
         return False
     return task.node_id == state.volumes[database.data.volume].node_id
@@ -121,7 +124,7 @@ def map_synchronous_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
     }
 
 
-def explain_unconfirmed(state: State, group: VolumeGroup, node_id: str) -> str:
+def explain_missing_commits(state: State, group: VolumeGroup, node_id: str) -> str:
     """Return why the mirror on `node_id` may lack acknowledged database commits, or "" if it has them all."""
     for name, confirmer in map_synchronous_nodes(state, group).items():
         if not confirmer:
@@ -157,7 +160,7 @@ def list_readable_archives(state: State, data: DataFacts) -> list[str]:
     return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
 
 
-def find_present_data(state: State, database: Database) -> DataFacts | None:
+def find_current_data_facts(state: State, database: Database) -> DataFacts | None:
     """Return the recorded facts about the database's data, or None if the volume's data was replaced since."""
     data = database.data
     volume = None if data is None else state.volumes.get(data.volume)
@@ -182,16 +185,16 @@ def apply_server_image(spec: AppSpec, volume: str, image: ServerImage) -> AppSpe
     return replace(spec, **image_fields(image), volumes=mounts)
 
 
-def explain_other_major(state: State, spec: AppSpec) -> str:
+def explain_major_mismatch(state: State, spec: AppSpec) -> str:
     """Return an error if the image's tag names a different major version than the app's data, otherwise ""."""
     database = state.databases.get(spec.name)
-    data = None if database is None or spec.database is None else find_present_data(state, database)
-    major = guess_major(spec.image)
+    data = None if database is None or spec.database is None else find_current_data_facts(state, database)
+    major = guess_postgres_major(spec.image)
     if data is None or major in (None, data.major) or spec.image == state.apps[spec.name].spec.image:
         return ""
     is_mounted = any(mount.may_refer_to(data.volume) for mount in spec.volumes)
     was_named = any(mount.may_refer_to(data.volume) for mount in state.apps[spec.name].spec.volumes)
-    return describe_other_major(spec, major or 0, data.major) if is_mounted or not was_named else ""
+    return describe_major_mismatch(spec, major or 0, data.major) if is_mounted or not was_named else ""
 
 
 def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
@@ -200,7 +203,7 @@ def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
     Returns "" if there is no conflict.
     """
     database = state.databases.get(spec.name)
-    data = None if database is None else find_present_data(state, database)
+    data = None if database is None else find_current_data_facts(state, database)
     if data is None or not (count_copies(state, data.volume) > 1 or list_archives(state, data)):
         return ""
     # A server that already runs with such an option has no slots.
@@ -214,11 +217,11 @@ def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
 
 
 def _find_slotless_option(spec: AppSpec) -> str:
-    options = read_options(word for part in (spec.entrypoint, spec.command, spec.args) for word in part or ())
-    return next((f"{name}={value}" for name, value in options.items() if forbids_slots(name, value)), "")
+    options = parse_postgres_options(word for part in (spec.entrypoint, spec.command, spec.args) for word in part or ())
+    return next((f"{name}={value}" for name, value in options.items() if forbids_replication_slots(name, value)), "")
 
 
-def describe_other_major(spec: AppSpec, of_image: int, of_data: int) -> str:
+def describe_major_mismatch(spec: AppSpec, of_image: int, of_data: int) -> str:
     """Return the error for an image whose major version differs from the data's, with advice on how to proceed."""
     argument = format_for_command(spec.name, spec.namespace)
     problem = f"{spec.image} is PostgreSQL {of_image}, and the data of {short(spec.name)} is of version {of_data}"

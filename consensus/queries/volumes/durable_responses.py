@@ -12,8 +12,8 @@ from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.volume_group import SYNC_INTERVAL_S, VolumeGroup
 from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.queries.volumes.databases import explain_unconfirmed, list_volume_databases
-from consensus.queries.volumes.volume_groups import find_owners, merge_policies
+from consensus.queries.volumes.databases import explain_missing_commits, list_volume_databases
+from consensus.queries.volumes.volume_groups import find_mounting_workloads, merge_policies
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -23,7 +23,7 @@ def list_durable_apps(state: State, namespace: str) -> list[App]:
 
 
 def has_durable_routes(state: State, namespace: str) -> bool:
-    return bool(state.get_members(lookups.DURABLE_APPS, namespace))
+    return bool(state.get_indexed_keys(lookups.DURABLE_APPS, namespace))
 
 
 def requires_mirror(state: State, namespace: str) -> bool:
@@ -36,11 +36,11 @@ def list_replicated_groups(state: State, namespace: str) -> list[VolumeGroup]:
     return [group for group in groups if _is_replicated(state, group)]
 
 
-def list_gated_groups(state: State, namespace: str) -> list[VolumeGroup]:
-    return [group for group in list_replicated_groups(state, namespace) if is_gated(state, group)]
+def list_groups_delaying_responses(state: State, namespace: str) -> list[VolumeGroup]:
+    return [group for group in list_replicated_groups(state, namespace) if delays_responses(state, group)]
 
 
-def is_gated(state: State, group: VolumeGroup) -> bool:
+def delays_responses(state: State, group: VolumeGroup) -> bool:
     """Return whether durable responses wait for this volume group to be replicated."""
     if not has_durable_routes(state, group.namespace):
         return False
@@ -74,21 +74,21 @@ def _has_only_databases(state: State, group: VolumeGroup) -> bool:
     """Return whether only managed databases use the group. They replicate each commit before acknowledging it."""
     for name in group.keys:
         servers = {row.app for row in list_volume_databases(state, name) if state.apps[row.app].spec.database}
-        if not servers or not find_owners(state, [name]) <= servers:
+        if not servers or not find_mounting_workloads(state, [name]) <= servers:
             return False
     return True
 
 
-def list_confirming(state: State, group: VolumeGroup) -> list[str]:
+def list_in_sync_mirrors(state: State, group: VolumeGroup) -> list[str]:
     """Return the mirrors that have every write that a durable route has acknowledged."""
-    return group.in_sync_ids if is_gated(state, group) else []
+    return group.in_sync_ids if delays_responses(state, group) else []
 
 
 def explain_missing_writes(state: State, group: VolumeGroup, node_id: str) -> str:
     """Return why the mirror on `node_id` may lack acknowledged commits or writes, or "" if it has them all."""
-    if is_gated(state, group) and node_id not in group.in_sync_ids:
+    if delays_responses(state, group) and node_id not in group.in_sync_ids:
         return f"the copy on node {node_id} may lack writes that durable responses have acknowledged"
-    return explain_unconfirmed(state, group, node_id)
+    return explain_missing_commits(state, group, node_id)
 
 
 def explain_out_of_sync(state: State, group: VolumeGroup) -> str:

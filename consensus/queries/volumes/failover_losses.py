@@ -15,7 +15,7 @@ from consensus.store.tables import list_keys
 _MAX_NAMED = 5
 
 
-def name_alert_subject(namespace: str) -> str:
+def make_failover_alert_subject(namespace: str) -> str:
     return qualified(namespace, "failover")
 
 

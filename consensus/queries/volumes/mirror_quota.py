@@ -12,29 +12,29 @@ from collections.abc import Collection, Iterator
 from consensus.model.tenant import NO_USAGE, Tenant, Use
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.volumes.volume_groups import (
-    Mounted,
+    SpecWithVolumes,
     find_policy,
-    list_mounted_with,
+    list_connected_volume_sets,
     make_default_policy,
-    map_companions,
-    select_local,
+    map_comounted_volumes,
+    pair_with_local_volumes,
 )
 from consensus.store import lookups
 from consensus.store.state import State
-from consensus.store.tenancy import compute_volume_use, use_of_row, use_of_tenant
+from consensus.store.tenancy import compute_row_usage, compute_tenant_usage, compute_volume_usage
 
 
 def count_tenant_use(state: State, tenant: Tenant) -> Use:
     """Return the tenant's total usage for quota checks, counting every copy of each volume."""
     further = NO_USAGE
-    for name, copies in map_copies(state, frozenset(tenant.namespaces)).items():
-        further += use_of_row(state, "volumes", name)[1].times(copies - 1)
+    for name, copies in map_desired_copy_counts(state, frozenset(tenant.namespaces)).items():
+        further += compute_row_usage(state, "volumes", name)[1].times(copies - 1)
     for name in _list_used_snapshots(state, frozenset(tenant.namespaces)):
-        further += compute_volume_use(state.volumes[name])
-    return use_of_tenant(state, tenant) + further.with_defaults(tenant.defaults)
+        further += compute_volume_usage(state.volumes[name])
+    return compute_tenant_usage(state, tenant) + further.with_defaults(tenant.defaults)
 
 
-def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
+def map_desired_copy_counts(state: State, namespaces: Collection[str]) -> dict[str, int]:
     """Return the desired number of copies of each replicated volume in `namespaces`.
 
     Unlike `count_copies`, this does not depend on the leader having formed the volume groups yet.
@@ -46,7 +46,9 @@ def map_copies(state: State, namespaces: Collection[str]) -> dict[str, int]:
     asked = {name: copies for name in own if (copies := find_policy(state, name).copies) > 1}
     if not asked:
         return {}
-    companions = map_companions(list_mounted_with(state, asked, _list_upcoming_mounts(state, namespaces)))
+    companions = map_comounted_volumes(
+        list_connected_volume_sets(state, asked, _list_upcoming_mounts(state, namespaces))
+    )
     counts: dict[str, int] = {}
     for name, copies in asked.items():
         if counts.get(name, 1) < copies:
@@ -65,9 +67,9 @@ def _list_used_snapshots(state: State, namespaces: Collection[str]) -> set[str]:
 
 
 def _is_in_use(state: State, volume: str) -> bool:
-    specs: list[WorkloadSpec] = [state.jobs[key].spec for key in state.find_mounting("jobs", [volume])]
-    specs += (state.apps[key].spec for key in state.find_mounting("apps", [volume]))
-    for name, revision in state.find_mounting("specs", [volume]):
+    specs: list[WorkloadSpec] = [state.jobs[key].spec for key in state.find_rows_mounting("jobs", [volume])]
+    specs += (state.apps[key].spec for key in state.find_rows_mounting("apps", [volume]))
+    for name, revision in state.find_rows_mounting("specs", [volume]):
         if (app := state.apps.get(name)) is None:
             continue
         revisions = [] if app.standby is None else [app.standby.revision]
@@ -79,7 +81,7 @@ def _is_in_use(state: State, volume: str) -> bool:
     return is_mounted or bool(state.list_backup_schedules(volume))
 
 
-def _list_upcoming_mounts(state: State, namespaces: Collection[str]) -> Iterator[Mounted]:
+def _list_upcoming_mounts(state: State, namespaces: Collection[str]) -> Iterator[SpecWithVolumes]:
     """Yield the volumes that the new revisions of running deployments mount.
 
     They are counted up front, because a deployment's later steps are never refused.
@@ -89,4 +91,4 @@ def _list_upcoming_mounts(state: State, namespaces: Collection[str]) -> Iterator
         deployment = state.find_deployment(app) if app.spec.namespace in namespaces else None
         for revision in () if deployment is None else deployment.new_revisions:
             if (spec := state.specs.get((name, revision))) is not None:
-                yield select_local(state, spec.of_slot(1))
+                yield pair_with_local_volumes(state, spec.resolve_for_replica(1))

@@ -15,21 +15,23 @@ from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volumes.volume_groups import (
     awaits_pool_move,
-    find_companions,
+    find_comounted_volumes,
     find_group,
-    find_initializing_user,
-    find_stopping_volume,
+    find_initializing_replica,
+    find_volume_blocking_start,
 )
 from consensus.store.state import State
 
 
 def map_awaited_moves(state: State, tasks: Iterable[Task]) -> dict[str, str]:
     """Map the id of each task that cannot be scheduled until a move ends to the volume being moved."""
-    found = {task.id: find_stopping_volume(state, task) or _find_misplaced_volume(state, task) for task in tasks}
+    found = {
+        task.id: find_volume_blocking_start(state, task) or _find_volume_awaiting_pool(state, task) for task in tasks
+    }
     return {task_id: volume for task_id, volume in found.items() if volume}
 
 
-def _find_misplaced_volume(state: State, task: Task) -> str:
+def _find_volume_awaiting_pool(state: State, task: Task) -> str:
     """Return a volume whose upcoming move would stop the task right after its first start, or ""."""
     mounts = state.resolve_spec(task).all_volumes if state.volume_policies else ()
     if not mounts:
@@ -40,10 +42,10 @@ def _find_misplaced_volume(state: State, task: Task) -> str:
         is_new = deployment is not None and task.revision in deployment.new_revisions
         return _find_move_for_rollout(state, deployment, names) if deployment is not None and is_new else ""
     # The move stops all users of a volume group, including those that mount only its other volumes.
-    together = sorted({each for name in names for each in find_companions(state, name)})
+    together = sorted({each for name in names for each in find_comounted_volumes(state, name)})
     for name in (each for each in together if awaits_pool_move(state, each)):
         group = find_group(state, name)
-        is_older = group is not None and _began_before(group, task.created_at_s)
+        is_older = group is not None and _move_began_before(group, task.created_at_s)
         is_in_use = any(user.node_id and not user.is_ended_attempt for user in state.list_volume_users(name))
         # A move never stops a job run, so a run waits only if that delays nothing else.
         if not ((is_older or is_in_use) if task.run else (is_older and is_in_use)):
@@ -61,7 +63,7 @@ def _is_first_start(state: State, app: App, task: Task) -> bool:
 def awaits_move(state: State, app: App) -> bool:
     """Return whether the app's rollout or first start is waiting for a move, which suspends its deadline."""
     unplaced = (task for task in state.list_app_tasks(app.name) if task.wanted and task.node_id is None)
-    return rollout_awaits_move(state, app) or any(_find_misplaced_volume(state, task) for task in unplaced)
+    return rollout_awaits_move(state, app) or any(_find_volume_awaiting_pool(state, task) for task in unplaced)
 
 
 def rollout_awaits_move(state: State, app: App) -> bool:
@@ -78,7 +80,7 @@ def _find_move_for_rollout(state: State, deployment: Deployment, volumes: Iterab
         group = find_group(state, name)
         # The move may wait for a replica that never becomes ready, and that this rollout is meant to repair.
         if group is not None and (
-            _began_before(group, deployment.created_at_s) or find_initializing_user(state, group)
+            _move_began_before(group, deployment.created_at_s) or find_initializing_replica(state, group)
         ):
             continue
         if awaits_pool_move(state, name):
@@ -86,7 +88,7 @@ def _find_move_for_rollout(state: State, deployment: Deployment, volumes: Iterab
     return ""
 
 
-def _began_before(group: VolumeGroup, at_s: float) -> bool:
+def _move_began_before(group: VolumeGroup, at_s: float) -> bool:
     return group.handover is not None and group.handover.since_s < at_s
 
 

@@ -22,7 +22,7 @@ The scheduler checks the volumes of all replicas.
 def find_foreign_volume(state: State, spec: AppSpec, slot: int) -> str:
     """Return a volume that replica number `slot` would mount but that does not belong to the app, or ""."""
     for mount in spec.all_volumes:
-        name = mount.of_slot(slot).name if mount.per_replica else ""
+        name = mount.resolve_for_replica(slot).name if mount.per_replica else ""
         # Volumes that were stored while names were unique in the whole cluster have no namespace in their key.
         for key in (name, short(name)) if name else ():
             volume = state.volumes.get(key)
@@ -38,20 +38,20 @@ def list_pending_pooled_volumes(state: State, spec: AppSpec, slot: int) -> list[
     asking = (
         each for each in spec.all_volumes if each.policy and (each.policy.pooled or (each.policy.copies or 1) > 1)
     )
-    return [name for mount in asking if (name := mount.of_slot(slot).name) not in state.volumes]
+    return [name for mount in asking if (name := mount.resolve_for_replica(slot).name) not in state.volumes]
 
 
 def make_owner_labels(state: State, name: str) -> dict[str, str]:
     """Return the labels that assign the volume `name` to the app whose replica would mount it, if there is one."""
-    for key in state.find_mounting("apps", [name]):
+    for key in state.find_rows_mounting("apps", [name]):
         if any(mount.per_replica and mount.may_refer_to(name) for mount in state.apps[key].spec.all_volumes):
             return {OWNER: short(key)}
     return {}
 
 
-def explain_taken_volume(state: State, spec: AppSpec, replicas: int) -> str:
+def explain_foreign_volume(state: State, spec: AppSpec, replicas: int) -> str:
     """Return an error if any of the `replicas` would mount a volume that does not belong to the app, otherwise ""."""
-    for slot in range(1, min(replicas, _MAX_CHECKED_REPLICAS) + 1) if spec.has_own_volumes else ():
+    for slot in range(1, min(replicas, _MAX_CHECKED_REPLICAS) + 1) if spec.has_per_replica_volumes else ():
         if name := short(find_foreign_volume(state, spec, slot)):
             app = short(spec.name)
             return (

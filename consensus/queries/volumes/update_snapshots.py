@@ -5,7 +5,7 @@ See `consensus.model.update_snapshot`.
 
 from __future__ import annotations
 
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.model.volume_settings import VolumeSettings
@@ -16,7 +16,7 @@ from consensus.store.state import State
 
 def get_snapshot_limit(state: State) -> int:
     """Return how many automatic snapshots a volume keeps for each app; 0 if none are taken."""
-    return section_of(state.settings, VolumeSettings).update_snapshots
+    return read_settings_section(state.settings, VolumeSettings).update_snapshots
 
 
 def list_update_snapshots(state: State, volume: str) -> tuple[UpdateSnapshot, ...]:
@@ -41,7 +41,7 @@ def list_awaited_snapshots(state: State, task: Task) -> list[tuple[str, UpdateSn
     A hook cannot change data on a lost or removed node, so it does not wait for such a node.
     """
     deployment = state.deployments.get(task.app) if task.run else None
-    if deployment is None or deployment.run_of_hook("pre") != task.run:
+    if deployment is None or deployment.find_hook_run_id("pre") != task.run:
         return []
     due = (pair for pair in list_hook_snapshots(state) if pair[1].hook == deployment.id)
     return [(name, each) for name, each in due if not is_lost_or_removed(state, str(state.volumes[name].node_id))]
@@ -49,8 +49,8 @@ def list_awaited_snapshots(state: State, task: Task) -> list[tuple[str, UpdateSn
 
 def is_in_use(state: State, name: str) -> bool:
     """Return whether a container, app, job or backup schedule uses the volume, even if it is stopped."""
-    specs: list[WorkloadSpec] = [state.apps[key].spec for key in state.find_mounting("apps", [name])]
-    specs += (state.jobs[key].spec for key in state.find_mounting("jobs", [name]))
+    specs: list[WorkloadSpec] = [state.apps[key].spec for key in state.find_rows_mounting("apps", [name])]
+    specs += (state.jobs[key].spec for key in state.find_rows_mounting("jobs", [name]))
     return (
         bool(state.list_volume_users(name))
         or any(mount.name == name for spec in specs for mount in spec.all_volumes)

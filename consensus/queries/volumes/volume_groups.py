@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from consensus.log.features import GROWING_PROTECTION, WRITERS_STAY_UP
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.cloud_machine import ZONE_LABEL
-from consensus.model.container_values import capability
+from consensus.model.container_values import normalize_capability
 from consensus.model.copy_record import is_pooled
 from consensus.model.namespace import short
 from consensus.model.node import ConditionKind, Node
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.task import Task
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
@@ -30,7 +30,7 @@ from consensus.queries.volumes.writers import writes_to_remote_volume
 from consensus.store import lookups
 from consensus.store.state import State
 
-Mounted = tuple[WorkloadSpec, frozenset[str]]
+SpecWithVolumes = tuple[WorkloadSpec, frozenset[str]]
 """The spec of a replica or job, paired with the local volumes that it mounts."""
 
 
@@ -46,7 +46,7 @@ def list_task_groups(state: State, task: Task) -> list[VolumeGroup]:
     return [state.volume_groups[each] for each in sorted(ids) if each]
 
 
-def find_stopping_volume(state: State, task: Task) -> str:
+def find_volume_blocking_start(state: State, task: Task) -> str:
     """Return a volume whose move prevents the task from being scheduled, or "" if there is none."""
     return next((group.volumes[0] for group in list_task_groups(state, task) if group.is_stopping), "")
 
@@ -72,20 +72,20 @@ def list_writer_addresses(state: State, group: VolumeGroup) -> tuple[str, ...]:
     return tuple(address for task in tasks for address in task.addresses if address)
 
 
-def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
+def list_placed_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks whose containers may use the group's volumes, now or after a restart."""
     placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)
-    return [each for each in placed if not each.is_ended_attempt and not state.has_finished_for_good(each)]
+    return [each for each in placed if not each.is_ended_attempt and not state.is_permanently_finished(each)]
 
 
-def find_initializing_user(state: State, group: VolumeGroup) -> Task | None:
+def find_initializing_replica(state: State, group: VolumeGroup) -> Task | None:
     """Return a replica that may still be initializing its data, and so delays a move of the group, or None.
 
     A move for a node shutdown does not wait, because the shutdown would stop the replica anyway.
     """
     if group.handover is not None and (group.handover.reason == "shutdown" or group.is_stopping):
         return None
-    return next(filter(state.is_initializing, list_placed_users(state, group)), None)
+    return next(filter(state.is_initializing, list_placed_group_tasks(state, group)), None)
 
 
 def describe_initializing(task: Task) -> str:
@@ -107,7 +107,7 @@ def find_policy(state: State, volume: str) -> VolumePolicy:
 
 
 def make_default_policy(state: State, volume: str) -> VolumePolicy:
-    settings = section_of(state.settings, VolumeSettings)
+    settings = read_settings_section(state.settings, VolumeSettings)
     return VolumePolicy(
         volume=volume,
         copies=settings.copies,
@@ -132,7 +132,7 @@ def has_pools_for_failover(state: State) -> bool:
     return len(list(islice(usable, MIN_NODES_TO_FENCE))) == MIN_NODES_TO_FENCE
 
 
-def may_add_replica(state: State, volumes: Collection[str]) -> bool:
+def may_add_mirror(state: State, volumes: Collection[str]) -> bool:
     """Return whether these volumes can get a mirror automatically, without a restart or overriding a user's choice."""
     policies = [state.volume_policies.get(name) for name in volumes]
     is_wanted = all(policy is not None and policy.awaits_replica for policy in policies)
@@ -153,7 +153,7 @@ def awaits_pool_move(state: State, volume: str) -> bool:
     if group is not None:
         return group.setback is None and not has_lost_writer(state, group)
     # Volumes that have separate data on each node get no group.
-    return all(len(list_live_copies(state, name)) <= 1 for name in find_companions(state, volume))
+    return all(len(list_live_copies(state, name)) <= 1 for name in find_comounted_volumes(state, volume))
 
 
 def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
@@ -193,7 +193,7 @@ def can_have_pool(state: State, node_id: str) -> bool:
 
 def count_pool_hosts(state: State, namespace: str) -> int:
     """Return how many of the nodes available to a namespace can have a storage pool."""
-    tenant = state.find_node_tenant(namespace)
+    tenant = state.find_required_tenant_label(namespace)
     return sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
 
 
@@ -208,9 +208,9 @@ def belongs_in_pool(state: State, volume: str) -> bool:
     """Return whether new data for the volume should go into the storage pool, on nodes that can have one."""
     if find_policy(state, volume).needs_pool:
         return True
-    if not state.get_members(lookups.COPYING_POLICIES, ""):
+    if not state.get_indexed_keys(lookups.COPYING_POLICIES, ""):
         return False
-    return merge_policies(state, find_companions(state, volume)).copies > 1
+    return merge_policies(state, find_comounted_volumes(state, volume)).copies > 1
 
 
 def is_in_pool(state: State, volume: str) -> bool:
@@ -223,10 +223,10 @@ def is_in_pool(state: State, volume: str) -> bool:
 def has_lost_writer(state: State, group: VolumeGroup) -> bool:
     """Return whether the group's writer is out of service or is missing the data of a volume."""
     copies = (find_live_copy(state, name, group.writer) for name in group.keys)
-    return bool(explain_outage(state, group)) or any(copy is None or copy.status == "missing" for copy in copies)
+    return bool(explain_writer_outage(state, group)) or any(copy is None or copy.status == "missing" for copy in copies)
 
 
-def explain_outage(state: State, group: VolumeGroup) -> str:
+def explain_writer_outage(state: State, group: VolumeGroup) -> str:
     """Return why the writer is out of service, as a phrase such as "is down", or "" if it is in service."""
     if is_lost_or_removed(state, group.writer):
         return "is down"
@@ -267,7 +267,7 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
     if spec.network_mode == "host":
         return "has the host's network"
     for _, container in spec.containers:
-        if container.privileged or not {"ALL", "NET_ADMIN"}.isdisjoint(map(capability, container.cap_add)):
+        if container.privileged or not {"ALL", "NET_ADMIN"}.isdisjoint(map(normalize_capability, container.cap_add)):
             return "may change the rules of its network"
     return ""
 
@@ -281,7 +281,7 @@ def explain_per_node_data(state: State, volumes: Iterable[str], node_ids: Collec
     return ""
 
 
-def explain_kept_apps(state: State, tasks: Iterable[Task]) -> str:
+def explain_apps_awaiting_node(state: State, tasks: Iterable[Task]) -> str:
     """Return a message if an app of `tasks` must wait indefinitely for its lost node, otherwise "".
 
     `keep_lost`, which all StatefulSets have, is not a reason to wait, because the fence (a lease that the kernel
@@ -304,9 +304,9 @@ def find_mass_loss(state: State) -> Alert | None:
     return next(iter(state.list_alerts(AlertKind.MASS_NODE_LOSS)), None)
 
 
-def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> str:
+def explain_failover_blocker(state: State, group: VolumeGroup, wall_s: float) -> str:
     """Return why the group does not fail over automatically at Unix time `wall_s`, or "" if it may."""
-    if not explain_outage(state, group):
+    if not explain_writer_outage(state, group):
         return "the node is up, and its data may reappear"
     if group.fence != "armed":
         return f"it does not fail over automatically ({group.unfenced or 'the writer had not confirmed its fence'})"
@@ -319,7 +319,7 @@ def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> st
         app = state.apps.get(task.app)
         if node is None or app is None or task.node_id != node.id or task.has_completed:
             continue
-        if reason := explain_kept_apps(state, [task]):
+        if reason := explain_apps_awaiting_node(state, [task]):
             return reason
         if wall_s - node.status_since_s < app.spec.reschedule_after_s:
             return f"app {short(app.name)} waits for its reschedule_after"
@@ -336,10 +336,10 @@ def predict_failover_problem(state: State, group: VolumeGroup) -> str:
         return failover.problem
     # Queries have no clock, so use the latest times that the state has recorded for the loss.
     wall_s = max(0.0 if node is None else node.status_since_s, 0.0 if failover is None else failover.since_s)
-    return explain_held_failover(state, group, wall_s)
+    return explain_failover_blocker(state, group, wall_s)
 
 
-def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:
+def find_promotable_group(state: State, volume: str, node_id: str) -> VolumeGroup | Refusal:
     """Return the volume's group if a user may promote its copy on `node_id`, otherwise a refusal.
 
     An empty `node_id` means any copy.
@@ -360,10 +360,10 @@ def find_promotable(state: State, volume: str, node_id: str) -> VolumeGroup | Re
     return group
 
 
-def list_unwatched_copies(state: State) -> list[Alert]:
+def list_orphaned_lag_alerts(state: State) -> list[Alert]:
     """Return the replication lag alerts that no writer will resolve, sorted by id.
 
-    Their subjects are the `live_id` of the group's first volume and the mirror's node.
+    Their subjects are the `live_copy_id` of the group's first volume and the mirror's node.
     """
 
     def is_watched(alert: Alert) -> bool:
@@ -377,28 +377,32 @@ def list_unwatched_copies(state: State) -> list[Alert]:
     return sorted((alert for alert in late if not is_watched(alert)), key=lambda alert: alert.id)
 
 
-def list_mounted(state: State) -> Iterator[Mounted]:
+def list_mounted_volume_sets(state: State) -> Iterator[SpecWithVolumes]:
     """Yield the volumes that each replica and job mounts or will mount, including for stopped apps."""
     tables = (lookups.BY_MOUNT[table] for table in ("apps", "jobs"))
     owners = {key for lookup in tables for key in state.find(lookup, *state.list_terms(lookup))}
     of_specs = lookups.BY_MOUNT["specs"]
     owners.update(state.app_volumes, (owner for owner, _ in state.find(of_specs, *state.list_terms(of_specs))))
     for owner in owners:
-        yield from _list_mounted_by(state, owner)
+        yield from _list_owner_volume_sets(state, owner)
 
 
-def list_mounted_with(state: State, volumes: Iterable[str], further: Iterable[Mounted] = ()) -> list[Mounted]:
-    """Return the entries of `list_mounted` and `further` that share volumes with `volumes`, even indirectly."""
-    unread: dict[str, list[Mounted]] = defaultdict(list)
-    found: list[Mounted] = []
+def list_connected_volume_sets(
+    state: State, volumes: Iterable[str], further: Iterable[SpecWithVolumes] = ()
+) -> list[SpecWithVolumes]:
+    """Return the entries of `list_mounted_volume_sets` and `further` that share volumes with `volumes`, even
+    indirectly.
+    """
+    unread: dict[str, list[SpecWithVolumes]] = defaultdict(list)
+    found: list[SpecWithVolumes] = []
     owners: set[str] = set()
     coming, seen = set(volumes), set[str]()
     new = list(further)
     while coming:
         seen |= coming
-        for owner in find_owners(state, coming) - owners:
+        for owner in find_mounting_workloads(state, coming) - owners:
             owners.add(owner)
-            new += _list_mounted_by(state, owner)
+            new += _list_owner_volume_sets(state, owner)
         for mounted in new:
             for name in mounted[1]:
                 unread[name].append(mounted)
@@ -408,40 +412,40 @@ def list_mounted_with(state: State, volumes: Iterable[str], further: Iterable[Mo
     return list({id(mounted): mounted for mounted in found}.values())
 
 
-def find_owners(state: State, volumes: Collection[str]) -> set[str]:
+def find_mounting_workloads(state: State, volumes: Collection[str]) -> set[str]:
     """Return a superset of the apps and jobs, including deleted ones, that mount any of `volumes`."""
     return {
-        *state.find_mounting("apps", volumes),
-        *state.find_mounting("jobs", volumes),
-        *(owner for owner, _ in state.find_mounting("specs", volumes)),
+        *state.find_rows_mounting("apps", volumes),
+        *state.find_rows_mounting("jobs", volumes),
+        *(owner for owner, _ in state.find_rows_mounting("specs", volumes)),
         *state.find(lookups.APP_VOLUMES_BY_VOLUME, *volumes),
-        *(task.app for task in state.list_anonymous_users(volumes)),
+        *(task.app for task in state.list_anonymous_volume_users(volumes)),
     }
 
 
-def _list_mounted_by(state: State, owner: str) -> Iterator[Mounted]:
+def _list_owner_volume_sets(state: State, owner: str) -> Iterator[SpecWithVolumes]:
     app, job, anonymous = state.apps.get(owner), state.jobs.get(owner), state.app_volumes.get(owner)
     if app is not None and (anonymous is not None or app.spec.all_volumes):
-        for slot in range(1, max(1, app.spec.replicas if app.spec.has_own_volumes else 1) + 1):
-            yield select_local(state, app.spec.of_slot(slot))
+        for slot in range(1, max(1, app.spec.replicas if app.spec.has_per_replica_volumes else 1) + 1):
+            yield pair_with_local_volumes(state, app.spec.resolve_for_replica(slot))
         for key, each in () if anonymous is None else anonymous.slots.items():
-            spec = app.spec.of_slot(int(key) if key.isdigit() else 1)
-            yield select_local(state, spec, (mount.volume for mount in each.used))
+            spec = app.spec.resolve_for_replica(int(key) if key.isdigit() else 1)
+            yield pair_with_local_volumes(state, spec, (mount.volume for mount in each.used))
     if job is not None and job.spec.all_volumes:
-        yield select_local(state, job.spec)
+        yield pair_with_local_volumes(state, job.spec)
     # Tasks of other revisions, and hook tasks, may mount different volumes than their owner's current spec.
     for task_id in state.task_ids_by_app.get(owner, ()):
         task = state.tasks[task_id]
         if not task.is_ended_attempt and state.specs[owner, task.revision].all_volumes:
-            yield select_local(state, state.resolve_spec(task))
+            yield pair_with_local_volumes(state, state.resolve_spec(task))
 
 
-def select_local(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) -> Mounted:
+def pair_with_local_volumes(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) -> SpecWithVolumes:
     names = (*(mount.name for mount in spec.all_volumes), *further)
     return spec, frozenset(name for name in names if name in state.volumes and state.volumes[name].type == "local")
 
 
-def map_companions(mounted: Iterable[Mounted]) -> Mapping[str, frozenset[str]]:
+def map_comounted_volumes(mounted: Iterable[SpecWithVolumes]) -> Mapping[str, frozenset[str]]:
     """Map each volume to the set of volumes mounted together with it, directly or transitively, including itself."""
     found: dict[str, frozenset[str]] = {}
     for _, names in mounted:
@@ -451,11 +455,11 @@ def map_companions(mounted: Iterable[Mounted]) -> Mapping[str, frozenset[str]]:
     return found
 
 
-def find_companions(state: State, volume: str) -> frozenset[str]:
-    return map_companions(list_mounted_with(state, [volume])).get(volume, frozenset({volume}))
+def find_comounted_volumes(state: State, volume: str) -> frozenset[str]:
+    return map_comounted_volumes(list_connected_volume_sets(state, [volume])).get(volume, frozenset({volume}))
 
 
-def list_with_data(state: State, volumes: Iterable[str], node_id: str) -> list[str]:
+def list_volumes_with_data_on(state: State, volumes: Iterable[str], node_id: str) -> list[str]:
     """Return the `volumes` that have or had their data on the node. Only these belong to the node's groups."""
     at_home = (name for name in sorted(volumes) if state.volumes[name].node_id == node_id)
     return [name for name in at_home if (copy := find_live_copy(state, name, node_id)) and copy.status != "new"]

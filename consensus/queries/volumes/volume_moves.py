@@ -10,24 +10,24 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.nodes.resumption import find_interrupted_node
+from consensus.queries.nodes.resumption import find_node_to_resume_on
 from consensus.queries.stacks.operations import describe_wait, find_move_conflict
 from consensus.queries.volumes.architectures import warn_of_move
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.volume_groups import (
     describe_initializing,
-    find_initializing_user,
+    find_initializing_replica,
     has_lost_writer,
     is_in_pool,
     list_task_groups,
-    list_with_data,
+    list_volumes_with_data_on,
     merge_policies,
 )
 from consensus.store import lookups
 from consensus.store.state import State
 
 
-class Hold(Struct, frozen=True):
+class DrainBlocker(Struct, frozen=True):
     """A reason why the cluster still needs a node for a replicated volume.
 
     Attributes:
@@ -42,19 +42,19 @@ class Hold(Struct, frozen=True):
     pinned: bool = False
 
 
-def follows_drain(state: State, group: VolumeGroup) -> bool:
+def moves_on_drain(state: State, group: VolumeGroup) -> bool:
     """Return whether the group moves off a draining writer, because it is replicated or a user is moving it."""
     is_moving = group.handover is not None and group.handover.to != group.writer
     return is_moving or merge_policies(state, group.volumes).copies > 1
 
 
-def find_carrying_group(state: State, task: Task) -> VolumeGroup | None:
+def find_group_moving_task(state: State, task: Task) -> VolumeGroup | None:
     """Return the volume group whose move will take the task off its draining node. The task serves until then."""
     node = state.nodes.get(task.node_id or "")
     if node is None or not node.draining:
         return None
     groups = (group for group in list_task_groups(state, task) if group.writer == node.id)
-    return next((group for group in groups if follows_drain(state, group)), None)
+    return next((group for group in groups if moves_on_drain(state, group)), None)
 
 
 def find_resuming_node(state: State, task: Task) -> str:
@@ -63,67 +63,73 @@ def find_resuming_node(state: State, task: Task) -> str:
     Without this, a move that stops the apps and then fails would leave them stopped. A rollout waits for the move
     instead, because on a draining node it would keep replacing its own replicas.
     """
-    if node_id := find_interrupted_node(state, task):
+    if node_id := find_node_to_resume_on(state, task):
         return node_id
     groups = list_task_groups(state, task)
     app, node = state.apps.get(task.app), state.nodes.get(groups[0].writer) if len(groups) == 1 else None
     if app is None or app.rollout or task.run or task.bound_to or node is None or not node.maintenance:
         return ""
-    is_awaited = follows_drain(state, groups[0]) if node.draining else groups[0].setback is not None
+    is_awaited = moves_on_drain(state, groups[0]) if node.draining else groups[0].setback is not None
     return node.id if is_awaited and node.status is NodeStatus.READY and node.obstacle is None else ""
 
 
-def list_holds(state: State, node_id: str) -> list[Hold]:
+def list_drain_blockers(state: State, node_id: str) -> list[DrainBlocker]:
     """Return the replicated volumes for which the node is the writer, or may hold the only complete data."""
-    return [*list_written(state, node_id), *list_last_copies(state, node_id)]
+    return [*list_writer_blockers(state, node_id), *list_last_copy_blockers(state, node_id)]
 
 
-def list_written(state: State, node_id: str) -> Iterator[Hold]:
+def list_writer_blockers(state: State, node_id: str) -> Iterator[DrainBlocker]:
     """Yield the replicated volumes that still have this node as their writer."""
     for _, group in sorted(state.volume_groups.items()):
-        if group.writer == node_id and follows_drain(state, group):
+        if group.writer == node_id and moves_on_drain(state, group):
             yield explain_move(state, group)
     # The leader forms no group while it can find no node for a mirror.
     wanted = state.find(lookups.COPYING_POLICIES, "")
-    for name in list_with_data(state, (name for name in wanted if name not in state.group_by_volume), node_id):
+    for name in list_volumes_with_data_on(
+        state, (name for name in wanted if name not in state.group_by_volume), node_id
+    ):
         fewer = _suggest_copies(name, state.volumes[name].namespace, 1)
         message = (
             f"volume {short(name)} has no copy on another node: add a node that can have a storage pool,"
             f" or leave the data here with {fewer}"
         )
-        yield Hold(name, message, blocked=True, pinned=True)
+        yield DrainBlocker(name, message, blocked=True, pinned=True)
 
 
-def explain_move(state: State, group: VolumeGroup) -> Hold:
+def explain_move(state: State, group: VolumeGroup) -> DrainBlocker:
     """Describe the progress of moving the group off its draining writer."""
     name, handover, setback = merge_policies(state, group.volumes).volume, group.handover, group.setback
     volume = f"volume {short(name)}"
     if has_lost_writer(state, group):
         message = f"the data of {volume} is out of reach, and no copy has taken over: see {_suggest_info(name, group)}"
-        return Hold(name, message, blocked=True)
-    if handover is not None and (task := find_initializing_user(state, group)) is not None:
-        return Hold(name, f"the move of {volume} waits: {explain_initializing(state, task)}", blocked=task.failing)
+        return DrainBlocker(name, message, blocked=True)
+    if handover is not None and (task := find_initializing_replica(state, group)) is not None:
+        return DrainBlocker(
+            name, f"the move of {volume} waits: {explain_initializing(state, task)}", blocked=task.failing
+        )
     if handover is not None and (claim := find_move_conflict(state, group)) is not None:
-        return Hold(name, f"the move of {volume} is {describe_wait(claim)}")
+        return DrainBlocker(name, f"the move of {volume} is {describe_wait(claim)}")
     if handover is not None and handover.reason == "pool":
-        return Hold(name, f"{volume} moves into the storage pool first")
+        return DrainBlocker(name, f"{volume} moves into the storage pool first")
     if handover is not None and group.is_stopping:
-        return Hold(name, f"{volume} moves to node {handover.to}: its containers stop, and the last changes follow")
+        return DrainBlocker(
+            name, f"{volume} moves to node {handover.to}: its containers stop, and the last changes follow"
+        )
     if handover is not None:
         is_complete = any(mirror.node_id == handover.to and mirror.current for mirror in group.mirrors)
         data = "the latest changes are" if is_complete else "all its data is"
         warnings = warn_of_move(state, group.keys, group.writer, handover.to)
-        return Hold(name, "; ".join([f"{volume} moves to node {handover.to}: {data} being copied", *warnings]))
+        return DrainBlocker(name, "; ".join([f"{volume} moves to node {handover.to}: {data} being copied", *warnings]))
     if not all(is_in_pool(state, each) for each in group.volumes):
         message = (
             f"{volume} has no copy yet, because it is not in the storage pool:"
             f" keep its node active (`hivemind node activate {group.writer}`) until the copy is complete"
         )
-        return Hold(name, message, blocked=True, pinned=True)
+        return DrainBlocker(name, message, blocked=True, pinned=True)
     if setback is not None and setback.reason == "drain":
         attempt = f"its move to node {setback.to} was given up, and will be tried again: " if setback.to else ""
-        return Hold(name, f"{volume} stays for now: {attempt}{setback.problem}", blocked=True)
-    return Hold(name, f"{volume} is about to move")
+        return DrainBlocker(name, f"{volume} stays for now: {attempt}{setback.problem}", blocked=True)
+    return DrainBlocker(name, f"{volume} is about to move")
 
 
 def explain_initializing(state: State, task: Task) -> str:
@@ -132,7 +138,7 @@ def explain_initializing(state: State, task: Task) -> str:
     return f"{describe_initializing(task)}; `{stop}` stops it anyway"
 
 
-def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:
+def list_last_copy_blockers(state: State, node_id: str) -> Iterator[DrainBlocker]:
     """Yield the volumes whose writer is lost and for which this node has a mirror.
 
     Every mirror counts, because the state does not record which mirror is the newest, or whether a mirror that is not
@@ -145,10 +151,10 @@ def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:
                 f"the copy here may be the newest data of volume {short(name)}, which node {group.writer} cannot serve:"
                 f" see {_suggest_info(name, group)}"
             )
-            yield Hold(name, message, blocked=True)
+            yield DrainBlocker(name, message, blocked=True)
 
 
-def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
+def list_mirror_blockers(state: State, node_id: str) -> Iterator[DrainBlocker]:
     """Yield the volumes that still have a mirror on a draining node, `blocked` if no other node can take it."""
     for _, group in sorted(state.volume_groups.items()):
         if node_id not in group.mirror_ids or has_lost_writer(state, group):
@@ -160,13 +166,13 @@ def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
         ]
         staying = [each for each in others if not state.nodes[each.node_id].draining]
         if coming := [each.node_id for each in staying if not each.current]:
-            yield Hold(policy.volume, f"{copy} stays until the one on node {', '.join(coming)} is complete")
+            yield DrainBlocker(policy.volume, f"{copy} stays until the one on node {', '.join(coming)} is complete")
         elif len(staying) >= policy.copies - 1:
-            yield Hold(policy.volume, f"{copy} is about to be removed")
+            yield DrainBlocker(policy.volume, f"{copy} is about to be removed")
         else:
             fewer = _suggest_copies(policy.volume, group.namespace, len(staying) + 1)
             message = f"no other node can take {copy}: add one, or drop it with {fewer}"
-            yield Hold(policy.volume, message, blocked=True)
+            yield DrainBlocker(policy.volume, message, blocked=True)
 
 
 def _suggest_copies(volume: str, namespace: str, copies: int) -> str:

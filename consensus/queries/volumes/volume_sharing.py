@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
-from consensus.model.app import find_entry_index
+from consensus.model.app import revision_to_log_index
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.namespace import short
 from consensus.model.task import Task
@@ -19,17 +19,17 @@ from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.store.state import State
 
 
-def shorten(volume: str) -> str:
+def strip_volume_namespace(volume: str) -> str:
     """Return a volume's name without its namespace. Host paths are returned unchanged."""
     return volume if volume.startswith("/") else short(volume)
 
 
-def map_written(spec: WorkloadSpec | None) -> Mapping[str, Sequence[VolumeMount | BindMount]]:
+def map_writable_mounts(spec: WorkloadSpec | None) -> Mapping[str, Sequence[VolumeMount | BindMount]]:
     """Return the spec's writable mounts by name without the namespace, for both stored and requested specs."""
     return {} if spec is None else spec.written_mounts
 
 
-def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
+def allows_concurrent_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
     """Return whether `spec` allows `other` to write to the volume concurrently.
 
     Concurrent writes are allowed if the mounts are `shared`, or if `spec` has several replicas.
@@ -39,7 +39,7 @@ def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool
     return shared == {True} or (False not in shared and has_replicas)
 
 
-def recall_sharing(
+def find_sharing_in_history(
     state: State, stack: str, one: str, other: str, volume: str
 ) -> Literal["shared", "apart", "unknown"]:
     """Look up in a stack's retained deploys whether two services have shared a volume.
@@ -52,7 +52,7 @@ def recall_sharing(
     alone = set[str]()
     for row in list_deploys(state, stack):
         specs = {name: row.objects.apps.get(name) or row.objects.jobs.get(name) for name in (one, other)}
-        writers = {name for name, spec in specs.items() if volume in map_written(spec)}
+        writers = {name for name, spec in specs.items() if volume in map_writable_mounts(spec)}
         if len(writers) == len(specs):
             return "shared"
         if row.created_at_s >= restored_at_s:
@@ -64,10 +64,14 @@ def are_successive_writers(state: State, task: Task, other: Task, volume: str) -
     """Return whether the replicas of two apps must write to the volume one after the other, never concurrently."""
     if task.run or other.run or task.app not in state.apps or other.app not in state.apps:
         return False
-    one, two, volume = state.resolve_spec(task), state.resolve_spec(other), shorten(volume)
-    if one.namespace != two.namespace or accepts_writer(one, two, volume) or accepts_writer(two, one, volume):
+    one, two, volume = state.resolve_spec(task), state.resolve_spec(other), strip_volume_namespace(volume)
+    if (
+        one.namespace != two.namespace
+        or allows_concurrent_writer(one, two, volume)
+        or allows_concurrent_writer(two, one, volume)
+    ):
         return False
-    recalled = recall_sharing(state, one.namespace, short(task.app), short(other.app), volume)
+    recalled = find_sharing_in_history(state, one.namespace, short(task.app), short(other.app), volume)
     if recalled != "unknown":
         return recalled == "apart"
     return _has_taken_over(state, task, other, volume) or _has_taken_over(state, other, task, volume)
@@ -80,9 +84,9 @@ def _has_taken_over(state: State, task: Task, other: Task, volume: str) -> bool:
     """
     former = state.apps[other.app]
     rollout = state.deployments.get(former.rollout or former.failed_rollout)
-    if rollout is None or rollout.change.spec is None or volume in map_written(rollout.change.spec):
+    if rollout is None or rollout.change.spec is None or volume in map_writable_mounts(rollout.change.spec):
         return False
     revisions = (*(entry.revision for entry in state.apps[task.app].history), task.revision)
-    writes = [volume in map_written(state.specs.get((task.app, each))) for each in revisions]
+    writes = [volume in map_writable_mounts(state.specs.get((task.app, each))) for each in revisions]
     gains = (each for each, now, before in zip(revisions, writes, [False, *writes], strict=False) if now and not before)
-    return not set(map(find_entry_index, rollout.new_revisions)).isdisjoint(map(find_entry_index, gains))
+    return not set(map(revision_to_log_index, rollout.new_revisions)).isdisjoint(map(revision_to_log_index, gains))

@@ -34,12 +34,12 @@ def find_contested_volume(state: State, task: Task, other: Task) -> str:
     if not one or not two or other.is_ended_attempt:
         return ""
     app = state.apps.get(task.app)
-    of_one_app = app is not None and other.app == task.app and (other.wanted or is_of_app(app, other))
+    of_one_app = app is not None and other.app == task.app and (other.wanted or belongs_to_app(app, other))
     for name in sorted(one.keys() & two.keys()):
         if other.wanted and not of_one_app and not are_successive_writers(state, task, other, name):
             continue
         volume = _find_volume(state, name)
-        if (volume is not None and not volume.is_writable_by_several) or _are_apart(volume, task, other):
+        if (volume is not None and not volume.is_writable_by_several) or _use_separate_node_data(volume, task, other):
             continue
         settings = one[name], two[name]
         shared = settings == (True, True) or (
@@ -50,7 +50,7 @@ def find_contested_volume(state: State, task: Task, other: Task) -> str:
     return ""
 
 
-def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
+def map_blocking_writers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
     """Map the id of each task that must not start yet to a writer that must stop first.
 
     If there are several such writers, one that is already stopping is preferred.
@@ -59,14 +59,14 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
     if not writing:
         return {}
     names = {name for _, written in writing for name in written}
-    keys = {key for key in state.find_mounting("specs", names) if _mounts_any(state.specs[key], names)}
+    keys = {key for key in state.find_rows_mounting("specs", names) if _mounts_any(state.specs[key], names)}
     placed = [
         task
         for app in sorted({app for app, _ in keys})
         for task in state.list_app_tasks(app)
         if task.node_id is not None and (task.app, task.revision) in keys
     ]
-    placed += state.list_anonymous_users(names)
+    placed += state.list_anonymous_volume_users(names)
     writers: dict[str, list[Task]] = {}
     for task in placed:
         for name in state.resolve_spec(task).written_volumes:
@@ -78,7 +78,7 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
         for row in state.data_transfers.values()
         if row.status == "pending" and row.task_id in state.tasks
         for each in row.paths
-        if row.fills(each.volume)
+        if row.fills_volume(each.volume)
     }
     blocking = {}
     for task, written in writing:
@@ -113,7 +113,7 @@ def awaits_end_of(task: Task, other: Task) -> bool:
 
 def blocks_other_app(state: State, task: Task) -> bool:
     """Return whether a replica of another app is waiting only for `task` to stop writing to a volume."""
-    keys = state.find_mounting("specs", state.resolve_spec(task).written_volumes)
+    keys = state.find_rows_mounting("specs", state.resolve_spec(task).written_volumes)
     others = (other for app in {app for app, _ in keys} - {task.app} for other in state.list_app_tasks(app))
     return any(other.wanted and awaits_end_of(other, task) for other in others)
 
@@ -132,7 +132,7 @@ def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> 
 
     For a per-replica volume, the first replica's volume represents all of them.
     """
-    spec = spec.of_slot(1)
+    spec = spec.resolve_for_replica(1)
     return [
         volume
         for name, setting in sorted(spec.written_volumes.items())
@@ -142,7 +142,7 @@ def list_single_writer_volumes(state: State, app: App | None, spec: AppSpec) -> 
     ]
 
 
-def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
+def warn_of_violated_update_limit(state: State, app: App, strategy: Strategy) -> str:
     """Return a warning if the single-writer rule forces a rolling update to violate one of its limits, otherwise ""."""
     alone = list_single_writer_volumes(state, app, app.spec)
     if not alone or not app.spec.replicas or not isinstance(strategy, RollingUpdate):
@@ -161,7 +161,7 @@ def describe_broken_limit(state: State, app: App, strategy: Strategy) -> str:
     )
 
 
-def waits_for_node(state: State, task: Task) -> bool:
+def must_wait_for_lost_node(state: State, task: Task) -> bool:
     """Return whether the task must wait for its lost node, because a second instance must not start.
 
     The task may still be running there. This applies while its app or run exists. For a job whose runs must not
@@ -190,12 +190,12 @@ def writes_to_remote_volume(state: State, app: App | None, task: Task) -> bool:
     return any(volume.is_remote for volume in list_single_writer_volumes(state, app, state.resolve_spec(task)))
 
 
-def is_of_app(app: App, task: Task) -> bool:
+def belongs_to_app(app: App, task: Task) -> bool:
     """Return whether `task` belongs to `app`, rather than to an earlier app with the same name."""
     return task.revision >= min((entry.revision for entry in app.history), default=0)
 
 
-def _are_apart(volume: Volume | None, task: Task, other: Task) -> bool:
+def _use_separate_node_data(volume: Volume | None, task: Task, other: Task) -> bool:
     """Return whether the tasks are on different nodes, each of which has its own data for the volume."""
     node_id, other_id = task.node_id or task.bound_to, other.node_id or other.bound_to
     return bool(node_id) and bool(other_id) and node_id != other_id and (volume is None or not volume.is_remote)

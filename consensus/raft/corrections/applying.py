@@ -20,7 +20,7 @@ from ..record import MEMBERSHIP, REGULAR, Entry
 _log = structlog.get_logger()
 
 
-class Applying(SyncObjBase):
+class ApplyMixin(SyncObjBase):
     """Mixin that applies committed entries. Paused by `applying_held` while the state is being replaced."""
 
     def __init__(self, **parts: Any) -> None:

@@ -38,7 +38,7 @@ class Commitment(SyncObjBase):
         if not self._isLeader():
             return
         if not self.is_voter() and self.voter_history.latest_index <= self.raftCommitIndex:
-            self._hand_over()
+            self._ask_successor_to_campaign()
             self.step_down(self.raftCurrentTerm, "removed from the voters")
             return
         now_s = self.clock()
@@ -59,7 +59,7 @@ class Commitment(SyncObjBase):
         voters = self._SyncObj__otherNodes & self._SyncObj__connectedNodes
         return max(voters, key=lambda node: (self._SyncObj__raftMatchIndex[node], node.id), default=None)
 
-    def _hand_over(self) -> None:
+    def _ask_successor_to_campaign(self) -> None:
         """Ask the most advanced voter to campaign at once, which saves the cluster an election timeout."""
         successor = self.most_advanced_voter()
         if successor is not None:

@@ -20,7 +20,7 @@ import trio
 from ..errors import StorageDamaged
 from ..library import SyncObjBase
 from ..library_types import Message, Node
-from ..snapshot import SnapshotHeader, base_entry, read_snapshot
+from ..snapshot import SnapshotHeader, make_snapshot_base_entry, read_snapshot
 from ..snapshot_store import IncomingSnapshot
 
 _log = structlog.get_logger()
@@ -61,9 +61,9 @@ class Compaction(SyncObjBase):
         """Begin a snapshot of the current state."""
         assert self.start_soon is not None
         self._making = True
-        self.start_soon(self._make_snapshot, self.applied_header(), self.fsm.image())
+        self.start_soon(self._make_snapshot, self.make_snapshot_header(), self.fsm.image())
 
-    def applied_header(self) -> SnapshotHeader:
+    def make_snapshot_header(self) -> SnapshotHeader:
         """Return the header for a snapshot of the currently applied state."""
         applied = self.raftLastApplied
         return SnapshotHeader(applied, self.journal.at(applied).term, self.voter_history.at(applied))
@@ -75,7 +75,7 @@ class Compaction(SyncObjBase):
                     return
                 await self.in_thread(self.snapshots.write, header, pieces)
                 self.snapshots.header = header
-                self._drop_entries(header.index)
+                self._drop_compacted_entries(header.index)
         except OSError as error:
             _log.error("raft_snapshot_failed", node_id=self.node_id, error=str(error))
             return
@@ -88,7 +88,7 @@ class Compaction(SyncObjBase):
         self.pump_soon()
         _log.info("raft_snapshot_made", node_id=self.node_id, index=header.index)
 
-    def _drop_entries(self, index: int) -> None:
+    def _drop_compacted_entries(self, index: int) -> None:
         """Drop the entries that the snapshot covers, except a tail for followers that are slightly behind."""
         log, keep = self.journal, index
         spare_bytes = self.settings.snapshot_after_bytes // 4
@@ -112,7 +112,7 @@ class Compaction(SyncObjBase):
             receiving = self._write_chunk(index, message)
         except OSError as error:
             _log.error("raft_snapshot_failed", node_id=self.node_id, error=str(error))
-            self._drop_receiving()
+            self._discard_incoming_snapshot()
             return
         if not receiving.is_complete:
             self._acknowledge_chunk(node, message, offset=receiving.offset, done=False)
@@ -127,7 +127,7 @@ class Compaction(SyncObjBase):
         """
         receiving = self._receiving
         if receiving is None or receiving.index != index or receiving.size_bytes != message["size"]:
-            self._drop_receiving()
+            self._discard_incoming_snapshot()
             receiving = self._receiving = self.snapshots.begin_receiving(index, message["size"])
         receiving.write(message["offset"], message["data"])
         return receiving
@@ -136,7 +136,7 @@ class Compaction(SyncObjBase):
         answer = {"type": "snapshot_answer", "snapshot": message["snapshot"], "offset": offset, "done": done}
         self.transport.send(node, answer | {"exchange": message["exchange"]})
 
-    def _drop_receiving(self) -> None:
+    def _discard_incoming_snapshot(self) -> None:
         receiving, self._receiving = self._receiving, None
         if receiving is not None:
             receiving.close()
@@ -156,7 +156,7 @@ class Compaction(SyncObjBase):
             _log.error("raft_snapshot_failed", node_id=self.node_id, error=str(error))
             return
         finally:
-            self._drop_receiving()
+            self._discard_incoming_snapshot()
             self._installing = False
         if self.raftCurrentTerm == term:
             self.durability.hold(lambda: self._acknowledge_chunk(node, message, offset=0, done=True))
@@ -200,7 +200,7 @@ class Compaction(SyncObjBase):
             log.deleteEntriesTo(header.index - log.first.index)
             self.voter_history.compact(header.index)
         else:
-            log.reset(base_entry(header))
+            log.reset(make_snapshot_base_entry(header))
             self.voter_history.restart(header.index, header.voters)
             self.sync_voters()
         self.committed_voters_index, self.committed_voters = header.index, header.voters

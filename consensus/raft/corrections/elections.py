@@ -138,7 +138,7 @@ class Elections(SyncObjBase):
     def follow_leader(self, node: Node, message: Message, verified_index: int) -> None:
         """Record the leader and its commit index in PySyncObj, capping the index at `verified_index`."""
         commit_index = min(message.get("commit_index", 0), verified_index)
-        self.pass_to_library(node, {"type": "append_entries", "term": message["term"], "commit_index": commit_index})
+        self.pass_to_pysyncobj(node, {"type": "append_entries", "term": message["term"], "commit_index": commit_index})
 
     # Election messages.
 
@@ -151,7 +151,11 @@ class Elections(SyncObjBase):
         if self._syncing is not None or self.clock() < self._undisturbed_until_s:
             return
         term = message["term"]
-        granted = term > self.raftCurrentTerm and not self._leader_is_fresh() and self._is_up_to_date(message)
+        granted = (
+            term > self.raftCurrentTerm
+            and not self._has_recent_leader_contact()
+            and self._is_candidate_log_current(message)
+        )
         answer = {"type": "pre_vote_answer", "term": term, "granted": granted, "current": self.raftCurrentTerm}
         self.transport.send(node, answer)
 
@@ -169,7 +173,7 @@ class Elections(SyncObjBase):
         """Vote for `node`, unless this node has a leader, has voted in that term, or has a newer log."""
         term = message["term"]
         if term > self.raftCurrentTerm:
-            if self._leader_is_fresh() and not message["transfer"]:
+            if self._has_recent_leader_contact() and not message["transfer"]:
                 return
             self.step_down(term, "another node seeks votes")
         if term < self.raftCurrentTerm:
@@ -177,7 +181,7 @@ class Elections(SyncObjBase):
             return
         if self._isLeader() or self._SyncObj__votedForNodeId not in (None, node.id):
             return
-        if self._is_up_to_date(message):
+        if self._is_candidate_log_current(message):
             if self._SyncObj__votedForNodeId is None:
                 self._store_vote(term, node.id)
             self._reset_election_timer()
@@ -197,7 +201,7 @@ class Elections(SyncObjBase):
                 self._end_election()
                 self._SyncObj__onBecomeLeader()
 
-    def on_stale(self, message: Message) -> None:
+    def on_stale_term(self, message: Message) -> None:
         """Step down if a peer reports a newer term in response to one of this node's messages."""
         if message["term"] > self.raftCurrentTerm:
             self.step_down(message["term"], "a newer term exists")
@@ -270,13 +274,13 @@ class Elections(SyncObjBase):
         self._pre_votes = {self.node_id}
         self._request_votes("pre_vote", self.raftCurrentTerm + 1)
 
-    def _leader_is_fresh(self) -> bool:
+    def _has_recent_leader_contact(self) -> bool:
         if self._isLeader():
             return True
         if self._getLeader() is None or self._suspicion_s is not None:
             return False
         return self.contact_age_s < self.settings.election_timeout_min_s
 
-    def _is_up_to_date(self, message: Message) -> bool:
+    def _is_candidate_log_current(self, message: Message) -> bool:
         last = self.journal.last
         return (message["last_log_term"], message["last_log_index"]) >= (last.term, last.index)

@@ -20,7 +20,7 @@ from .replication import Replication
 _ROUNDS_PER_HEARTBEAT = 4
 
 
-class FanOut(Replication):
+class LearnerReplication(Replication):
     """Mixin that replicates to learners. Acts only on the leader."""
 
     def __init__(self, **parts: Any) -> None:

@@ -43,7 +43,7 @@ class LogMatching(SyncObjBase):
             entries = [entry for entry in entries if entry.index > previous]
         if not log.holds(previous) or log.at(previous).term != previous_term:
             self.follow_leader(node, message, self.raftCommitIndex)
-            self._SyncObj__sendNextNodeIdx(node, reset=True, nextNodeIdx=self._retry_from(previous))
+            self._SyncObj__sendNextNodeIdx(node, reset=True, nextNodeIdx=self._find_retry_index(previous))
             return
         verified = previous
         while entries and log.holds(verified + 1) and log.at(verified + 1).term == entries[0].term:
@@ -65,7 +65,7 @@ class LogMatching(SyncObjBase):
         # The library unpacks and indexes each entry, which is quicker with the lists of the message.
         message["entries"] = message["entries"][-len(entries) :]
         message["commit_index"] = min(message["commit_index"], entries[-1].index)
-        self.pass_to_library(node, message)
+        self.pass_to_pysyncobj(node, message)
 
     def _report_divergence(self, node: Node, index: int) -> None:
         """Report to the leader that the two logs have diverged at entry `index`. Raises `LogDiverged` the second
@@ -77,7 +77,7 @@ class LogMatching(SyncObjBase):
         answer = {"type": "next_node_idx", "next_node_idx": index, "reset": True, "success": False, "objects": True}
         self.transport.send(node, answer | {"exchange": self._answered_exchange})
 
-    def _retry_from(self, previous: int) -> int:
+    def _find_retry_index(self, previous: int) -> int:
         """Return the index the leader should try next: just past this log, or the start of the conflicting term."""
         log = self.journal
         if not log.holds(previous):

@@ -12,7 +12,7 @@ from typing import Any, Literal
 from ..library import SyncObjBase
 from ..library_types import FAIL_REASON, Callback, Node
 from ..record import Entry
-from ..voter_set import VoterChange, change_voters, decode_change, encode_change
+from ..voter_set import VoterChange, decode_change, encode_change, make_voter_change
 
 
 class Membership(SyncObjBase):
@@ -20,12 +20,12 @@ class Membership(SyncObjBase):
 
     def __init__(self, **parts: Any) -> None:
         super().__init__(**parts)
-        self.journal.added = self._entry_added
+        self.journal.added = self._on_entry_added
         self.journal.cut = self._on_log_truncated
 
     def propose_change(self, kind: Literal["add", "rem"], node_id: str, callback: Callback) -> None:
         """Queue a membership change. `callback` gets REQUEST_DENIED if the change is not possible now."""
-        change = change_voters(self.voter_history.latest, kind, node_id)
+        change = make_voter_change(self.voter_history.latest, kind, node_id)
         if change is None:
             callback(None, FAIL_REASON.REQUEST_DENIED)
         else:
@@ -43,18 +43,18 @@ class Membership(SyncObjBase):
         """Update PySyncObj's node sets to match the newest voter set in the log."""
         wanted = {Node(voter) for voter in self.voter_history.latest} - {self._SyncObj__selfNode}
         for node in wanted - self._SyncObj__otherNodes:
-            self._promote(node)
+            self._add_voter_peer(node)
         for node in self._SyncObj__otherNodes - wanted:
-            self._demote(node)
+            self._remove_voter_peer(node)
 
-    def _promote(self, node: Node) -> None:
+    def _add_voter_peer(self, node: Node) -> None:
         self._SyncObj__otherNodes.add(node)
         self._SyncObj__readonlyNodes.discard(node)
         self._SyncObj__raftNextIndex.setdefault(node, self.journal.last.index + 1)
         self._SyncObj__raftMatchIndex.setdefault(node, 0)
         self.transport.addNode(node)
 
-    def _demote(self, node: Node) -> None:
+    def _remove_voter_peer(self, node: Node) -> None:
         self._SyncObj__otherNodes.discard(node)
         self.transport.dropNode(node)
         if self._isLeader():
@@ -62,7 +62,7 @@ class Membership(SyncObjBase):
             self._SyncObj__readonlyNodes.add(node)
             self.transport.add_learner(node)
 
-    def _entry_added(self, entry: Entry) -> None:
+    def _on_entry_added(self, entry: Entry) -> None:
         change = decode_change(entry.command)
         if change is not None:
             self.voter_history.append(entry.index, change.voters)
@@ -81,7 +81,7 @@ class Membership(SyncObjBase):
             return False
         if self.voter_history.latest_index > self.raftCommitIndex:
             return False
-        return change == change_voters(self.voter_history.latest, change.kind, change.node_id)
+        return change == make_voter_change(self.voter_history.latest, change.kind, change.node_id)
 
     def _SyncObj__doChangeCluster(self, change: VoterChange, reverse: bool = False) -> bool:
         """Do nothing: `sync_voters` has already applied the change."""

@@ -22,7 +22,7 @@ class Relaying(SyncObjBase):
         """Returns whether every node's version supports the relay messages."""
         super().__init__(**parts)
 
-    def find_relays(self) -> None:
+    def request_relays(self) -> None:
         """Request relays to the nodes that this node needs but cannot connect to."""
         transport = self.transport
         unlinked = transport.list_unlinked()

@@ -59,7 +59,7 @@ class Replication(SyncObjBase):
         node = Node(node_id)
         if self._isLeader() and node in self._SyncObj__otherNodes and node in self._SyncObj__connectedNodes:
             progress = self._progress_of(node)
-            if self._lacks_commit(node, progress):
+            if self._needs_commit_index(node, progress):
                 self._send_commit(node, progress)
 
     def is_awaiting_responses(self) -> bool:
@@ -76,7 +76,7 @@ class Replication(SyncObjBase):
         due_s = last_sent_s + self.settings.heartbeat_s
         return min(due_s, self.news_due_s) if self.news_due_s > now_s else due_s
 
-    def begin_confirmation(self) -> int:
+    def begin_leadership_check(self) -> int:
         """Start a leadership check by messaging every voter now. Return the number to pass to `is_confirmed`."""
         self._confirm_after = self._exchange
         self.replicate()
@@ -114,7 +114,7 @@ class Replication(SyncObjBase):
         match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
         wanted = message["next_node_idx"]
         if not message["success"]:
-            self._check_for_reversion(node, progress, message)
+            self._check_for_lost_entries(node, progress, message)
         if message["success"]:
             match_index[node] = max(match_index[node], wanted - 1)
             next_index[node] = match_index[node] + 1
@@ -126,12 +126,12 @@ class Replication(SyncObjBase):
         elif message["reset"]:
             next_index[node] = max(match_index[node] + 1, min(wanted, self.journal.last.index + 1))
 
-    def record_leader_log(self, node: Node, message: Message) -> None:
+    def record_leader_durable_index(self, node: Node, message: Message) -> None:
         """Record how much of the log the leader has on disk, to detect if it later returns with less."""
         if isinstance(durable := message.get("durable_index"), int):
             self._acknowledged[node.id] = min(durable, message["commit_index"])
 
-    def _check_for_reversion(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+    def _check_for_lost_entries(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         """Check a rejected append for evidence that the follower's or this node's log has lost committed entries.
 
         Older versions send neither `objects` nor `last_log_index`.
@@ -195,18 +195,22 @@ class Replication(SyncObjBase):
         if progress.in_flight is None or now_s - progress.in_flight_since_s > self.settings.exchange_timeout_s:
             next_index = self._SyncObj__raftNextIndex[node]
             if next_index <= self.journal.first.index:
-                if self._send_chunk(node, progress, now_s):
+                if self._send_snapshot_chunk(node, progress, now_s):
                     return
             elif next_index <= (last := self.last_sendable_index(node)) or not self._SyncObj__raftMatchIndex[node]:
                 self._send_entries(node, progress, now_s, next_index, last)
                 return
         if self._is_heartbeat_due(node, progress, now_s):
-            self._send(node, progress, now_s, self._heartbeat(node))
-        elif progress.in_flight is None and self._lacks_commit(node, progress) and self._may_send_commit(node, now_s):
+            self._send(node, progress, now_s, self._make_heartbeat(node))
+        elif (
+            progress.in_flight is None
+            and self._needs_commit_index(node, progress)
+            and self._may_send_commit(node, now_s)
+        ):
             # If a request is in flight, the message that follows its response carries the commit index instead.
             self._send_commit(node, progress)
 
-    def _lacks_commit(self, node: Node, progress: FollowerProgress) -> bool:
+    def _needs_commit_index(self, node: Node, progress: FollowerProgress) -> bool:
         matched = self._SyncObj__raftMatchIndex[node]
         # If the log no longer has the entry `matched`, a message cannot verify it, and so cannot commit anything.
         return progress.sent_commit < min(self.raftCommitIndex, matched) and self.journal.holds(matched)
@@ -233,9 +237,9 @@ class Replication(SyncObjBase):
     def _send_entries(self, node: Node, progress: FollowerProgress, now_s: float, next_index: int, last: int) -> None:
         count = min(self.settings.batch_entries, last + 1 - next_index)
         batch = self.journal.read(next_index, count, self.settings.batch_bytes) if count > 0 else []
-        self._send_exchange(node, progress, now_s, self._append_message(next_index - 1, batch))
+        self._send_and_mark_in_flight(node, progress, now_s, self._append_message(next_index - 1, batch))
 
-    def _heartbeat(self, node: Node) -> Message:
+    def _make_heartbeat(self, node: Node) -> Message:
         matched = self._SyncObj__raftMatchIndex[node]
         return self._append_message(matched, []) if self.journal.holds(matched) else {"type": "append_entries"}
 
@@ -244,7 +248,7 @@ class Replication(SyncObjBase):
 
         This does not count as a heartbeat.
         """
-        self._post(node, progress, self._heartbeat(node) | {"quiet": True})
+        self._post(node, progress, self._make_heartbeat(node) | {"quiet": True})
 
     def _append_message(self, previous: int, entries: list[Entry]) -> Message:
         term = self.journal.at(previous).term
@@ -255,16 +259,16 @@ class Replication(SyncObjBase):
             "entries": [[entry.command, entry.index, entry.term] for entry in entries],
         }
 
-    def _send_chunk(self, node: Node, progress: FollowerProgress, now_s: float) -> bool:
+    def _send_snapshot_chunk(self, node: Node, progress: FollowerProgress, now_s: float) -> bool:
         if progress.snapshot is None:
-            progress.snapshot = self.snapshots.open_sending()
+            progress.snapshot = self.snapshots.begin_sending()
         if progress.snapshot is None:
             return False
         chunk = progress.snapshot.chunk(self.settings.snapshot_chunk_bytes)
-        self._send_exchange(node, progress, now_s, {"type": "snapshot_chunk"} | chunk)
+        self._send_and_mark_in_flight(node, progress, now_s, {"type": "snapshot_chunk"} | chunk)
         return True
 
-    def _send_exchange(self, node: Node, progress: FollowerProgress, now_s: float, message: Message) -> None:
+    def _send_and_mark_in_flight(self, node: Node, progress: FollowerProgress, now_s: float, message: Message) -> None:
         if self._send(node, progress, now_s, message):
             progress.in_flight, progress.in_flight_since_s = self._exchange, now_s
 

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from hivemind.certificates.acme import AcmeError
-from hivemind.certificates.lego.relay import HOST, Relay, open_memory_file
+from hivemind.certificates.lego.relay import HOST, FakeAcmeServer, open_memory_file
 from runtime import oom_scores
 
 USER_ID = 65530
@@ -66,7 +66,7 @@ class Lego:
 
     async def run_order(
         self,
-        relay: Relay,
+        relay: FakeAcmeServer,
         domain: str,
         *,
         provider: str,
@@ -135,7 +135,7 @@ def _make_folder() -> tempfile.TemporaryDirectory[str]:
     return tempfile.TemporaryDirectory(prefix="hivemind-lego-")
 
 
-def _prepare_folder(folder: Path, relay: Relay, key_file: int, is_version_5: bool) -> None:
+def _prepare_folder(folder: Path, relay: FakeAcmeServer, key_file: int, is_version_5: bool) -> None:
     """Write the relay's CA and an account into lego's directory. The account's key links to `key_file`."""
     account = folder / "accounts" / f"{HOST}_{relay.port}" / _ACCOUNT
     keys = account if is_version_5 else account / "keys"

@@ -15,8 +15,8 @@ from hivemind.certificates.acme import AcmeClient, AcmeError
 from hivemind.certificates.dns_lookups import DnsLookups, challenge_record_name
 from hivemind.certificates.dns_records import compute_record_value
 from hivemind.certificates.lego.program import Lego
-from hivemind.certificates.lego.relay import HOST, POLL_S, Relay
-from hivemind.certificates.lego.variables import hide_values, list_allowed, parse_variables
+from hivemind.certificates.lego.relay import HOST, POLL_S, FakeAcmeServer
+from hivemind.certificates.lego.variables import list_allowed_variables, parse_variables, redact_values
 
 log = structlog.get_logger()
 
@@ -63,7 +63,7 @@ class LegoRecords:
         own = {"LEGO_DISABLE_CNAME_SUPPORT": "true"} if name == challenge_record_name(domain) else {}
         async with self._turn:
             with socket.create_server((HOST, 0)) as listener:
-                relay = Relay(listener, domain, answer.rpartition(".")[0], self._client.jwk)
+                relay = FakeAcmeServer(listener, domain, answer.rpartition(".")[0], self._client.jwk)
                 order = partial(
                     lego.run_order,
                     relay,
@@ -78,7 +78,7 @@ class LegoRecords:
                     yield
 
     async def _read_variables(self, lego: Lego) -> dict[str, str]:
-        allowed = list_allowed(await lego.describe(self._provider))
+        allowed = list_allowed_variables(await lego.describe(self._provider))
         if not allowed:
             raise AcmeError(f"domains.dns_provider: {lego.path} has no {self._provider!r}; `lego dnshelp` lists them")
         return parse_variables(self._read_secret(), allowed)
@@ -87,7 +87,9 @@ class LegoRecords:
 class _LegoRun:
     """One execution of lego. `order` starts it with `variables`, and returns its output."""
 
-    def __init__(self, relay: Relay, order: Callable[[], Awaitable[str]], variables: Mapping[str, str]) -> None:
+    def __init__(
+        self, relay: FakeAcmeServer, order: Callable[[], Awaitable[str]], variables: Mapping[str, str]
+    ) -> None:
         self._relay = relay
         self._order = order
         self._variables = variables
@@ -123,7 +125,7 @@ class _LegoRun:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._relay.serve)
                 try:
-                    self._output = hide_values(await self._order(), self._variables)
+                    self._output = redact_values(await self._order(), self._variables)
                 except AcmeError as error:
                     self._error = error
                 nursery.cancel_scope.cancel()
@@ -140,10 +142,10 @@ class _LegoRun:
             return
         if self._output is None:
             raise AcmeError(f"lego has not set the DNS record within {SET_TIMEOUT_S:g} s")
-        raise AcmeError(f"lego: {_summarize(self._output)}")
+        raise AcmeError(f"lego: {_summarize_lego_errors(self._output)}")
 
 
-def _summarize(output: str) -> str:
+def _summarize_lego_errors(output: str) -> str:
     """Return the errors in lego's output as one line."""
     lines = [_TIMESTAMP.sub("", line) for line in output.splitlines() if not _PROGRESS.search(line)]
     start = max((number for number, line in enumerate(lines) if "Could not obtain" in line), default=0)

@@ -38,11 +38,11 @@ _CONNECTION_S = 30.0
 _MAX_REQUEST_BYTES = 64 * 1024
 
 
-class _Signed(Struct):
+class _JwsEnvelope(Struct):
     protected: str
 
 
-class _Signer(Struct):
+class _JwsHeader(Struct):
     jwk: dict[str, Any] | None = None
     kid: str = ""
 
@@ -56,7 +56,7 @@ def open_memory_file(data: bytes) -> Iterator[int]:
         yield file.fileno()
 
 
-class Relay:
+class FakeAcmeServer:
     """A fake ACME server that offers lego one challenge, and keeps it pending until `is_over` is set.
 
     Args:
@@ -152,10 +152,10 @@ class Relay:
         return 200, {"status": "valid"}, self._account
 
 
-def _read_signer(body: bytes) -> _Signer:
+def _read_signer(body: bytes) -> _JwsHeader:
     """Return the signer that a request's JWS header names, or an empty signer if the body is not a JWS."""
     try:
-        header = base64.urlsafe_b64decode(msgspec.json.decode(body, type=_Signed).protected + "==")
-        return msgspec.json.decode(header, type=_Signer)
+        header = base64.urlsafe_b64decode(msgspec.json.decode(body, type=_JwsEnvelope).protected + "==")
+        return msgspec.json.decode(header, type=_JwsHeader)
     except (ValueError, msgspec.MsgspecError):
-        return _Signer()
+        return _JwsHeader()

@@ -25,7 +25,7 @@ _CONFIDENTIAL = re.compile(r"KEY|SECRET|PASS|TOKEN")
 _MIN_REDACTED_LENGTH = 8
 
 
-def list_allowed(help_text: str) -> list[str]:
+def list_allowed_variables(help_text: str) -> list[str]:
     """Return the variables in the output of `lego dnshelp -c PROVIDER`, except those that name a file."""
     documented = _DOCUMENTED.findall(help_text)
     return [name for name, about in documented if not _NAMES_FILE.fullmatch(name) and not _DESCRIBES_FILE.search(about)]
@@ -55,7 +55,7 @@ def parse_variables(text: str, allowed: Collection[str]) -> dict[str, str]:
     return variables
 
 
-def hide_values(text: str, variables: Mapping[str, str]) -> str:
+def redact_values(text: str, variables: Mapping[str, str]) -> str:
     """Redact `text` by replacing the variables' values with their names.
 
     Providers' error messages may quote URLs that contain tokens.

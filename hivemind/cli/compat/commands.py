@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
-_KINDS = re.compile(
+_KUBECTL_KINDS = re.compile(
     r"(?:pods?|po|deploy(?:ments?)?|svc|services?|sts|statefulsets?|ds|daemonsets?)(?:\.apps)?"
     r"|(?:jobs?|cronjobs?|cj)(?:\.batch)?"
 )
@@ -315,19 +315,21 @@ def translate_by_rules(words: Sequence[str]) -> Translation | None:
         return None
     for pattern, target in TRANSLATIONS.items():
         if (found := _match(pattern, words)) is not None:
-            return Translation(words=_substitute(target, *found))
+            return Translation(words=_build_translated_command(target, *found))
     for pattern, target in HINTS.items():
         if (found := _match(pattern, words)) is not None:
             values, rest = found
-            named = [split_kind(word)[-1] for word in rest if word[:1] != "-" and not _KINDS.fullmatch(word)]
+            named = [
+                split_kubectl_kind(word)[-1] for word in rest if word[:1] != "-" and not _KUBECTL_KINDS.fullmatch(word)
+            ]
             flags = [part.partition("=")[0].partition("|")[0] for part in pattern.split() if part.startswith("-")]
-            typed = " ".join([*words[: len(_list_commands(pattern))], *flags])
-            answer = _fill(target, {"app": [*named, "NAME"][0], **values})
+            typed = " ".join([*words[: len(_list_literal_prefix(pattern))], *flags])
+            answer = _fill_placeholders(target, {"app": [*named, "NAME"][0], **values})
             return Translation(answer=f"There is no {typed!r} here: {answer}")
     return None
 
 
-def _substitute(target: str, values: Mapping[str, str], rest: Sequence[str]) -> list[str]:
+def _build_translated_command(target: str, values: Mapping[str, str], rest: Sequence[str]) -> list[str]:
     """Build the Hivemind command from a rule's `target`, filling in the placeholders and the remaining words."""
     end = rest.index("--") if "--" in rest and "--..." in target else len(rest)
     made: list[str] = []
@@ -337,17 +339,17 @@ def _substitute(target: str, values: Mapping[str, str], rest: Sequence[str]) -> 
         elif word == "--...":
             made += rest[end + 1 :]
         else:
-            made.append(_fill(word, values))
+            made.append(_fill_placeholders(word, values))
     return made
 
 
-def _fill(text: str, values: Mapping[str, str]) -> str:
+def _fill_placeholders(text: str, values: Mapping[str, str]) -> str:
     return _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
 
 
 def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str]] | None:
     """Match `words` against `pattern`. Return the placeholder values and the words that `...` matched, or None."""
-    commands = _list_commands(pattern)
+    commands = _list_literal_prefix(pattern)
     parts, left = pattern.split()[len(commands) :], list(words[len(commands) :])
     values: dict[str, str] = {}
     if len(words) < len(commands) or any(words[place] not in part.split("|") for place, part in enumerate(commands)):
@@ -358,12 +360,12 @@ def _match(pattern: str, words: Sequence[str]) -> tuple[dict[str, str], list[str
         if part.startswith("[") and part[1:-1] in left:
             left.remove(part[1:-1])
     for part in parts:
-        if part.startswith("{") and not _consume_word(part, left, values):
+        if part.startswith("{") and not _consume_positional(part, left, values):
             return None
     return (values, left) if not left or parts[-1:] == ["..."] else None
 
 
-def _list_commands(pattern: str) -> list[str]:
+def _list_literal_prefix(pattern: str) -> list[str]:
     """Return the leading literal words of a pattern, before any flag or placeholder."""
     return list(takewhile(lambda part: part[0].isalpha(), pattern.split()))
 
@@ -393,18 +395,18 @@ def _consume_flag(part: str, left: list[str], values: dict[str, str]) -> bool:
     return False
 
 
-def _consume_word(part: str, left: list[str], values: dict[str, str]) -> bool:
+def _consume_positional(part: str, left: list[str], values: dict[str, str]) -> bool:
     """Match a placeholder against the first word in `left` that is not a flag, and remove the word.
 
     A kubectl resource kind before the name, as in ``deploy web``, is dropped. Returns whether it matched.
     """
     pattern, _, endings = part.rpartition("}")
-    if left and not left[0].startswith("-") and _KINDS.fullmatch(left[0]) and left[1:2] and left[1][0] != "-":
+    if left and not left[0].startswith("-") and _KUBECTL_KINDS.fullmatch(left[0]) and left[1:2] and left[1][0] != "-":
         del left[0]
     place = next((place for place, word in enumerate(left) if not word.startswith("-")), None)
     if place is None or (endings and not left[place].endswith(tuple(endings.split("|")))):
         return False
-    return _bind_placeholder(f"{pattern}}}", split_kind(left.pop(place))[-1], values)
+    return _bind_placeholder(f"{pattern}}}", split_kubectl_kind(left.pop(place))[-1], values)
 
 
 def _bind_placeholder(pattern: str, value: str, values: dict[str, str]) -> bool:
@@ -418,16 +420,16 @@ def _bind_placeholder(pattern: str, value: str, values: dict[str, str]) -> bool:
     return len(parts) == len(names)
 
 
-def drop_kind(names: Sequence[str]) -> list[str]:
+def strip_kubectl_kind(names: Sequence[str]) -> list[str]:
     """Strip kubectl's resource kind from names such as ``deploy web db`` or ``deploy/web``."""
-    names = names[1:] if len(names) > 1 and _KINDS.fullmatch(names[0]) else names
-    return [split_kind(name)[-1] for name in names]
+    names = names[1:] if len(names) > 1 and _KUBECTL_KINDS.fullmatch(names[0]) else names
+    return [split_kubectl_kind(name)[-1] for name in names]
 
 
-def split_kind(name: str) -> list[str]:
+def split_kubectl_kind(name: str) -> list[str]:
     """Split ``deploy/web`` into its kubectl resource kind and its name.
 
     Other names, such as ``shop/web`` with a namespace, are not split.
     """
     kind, _, rest = name.partition("/")
-    return [kind, rest] if rest and _KINDS.fullmatch(kind) else [name]
+    return [kind, rest] if rest and _KUBECTL_KINDS.fullmatch(kind) else [name]

@@ -24,7 +24,7 @@ _CANDIDATES_BY_VERB = {
 }
 
 
-def find_continuations(words: Sequence[str]) -> click.Group | None:
+def find_verb_completions(words: Sequence[str]) -> click.Group | None:
     """Return a group of completion candidates if `words` is just one such verb, and otherwise None."""
     if len(words) != 1 or words[0] not in _CANDIDATES_BY_VERB:
         return None

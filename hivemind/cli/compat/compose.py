@@ -26,8 +26,18 @@ _IGNORED = {
 """Flags that have no effect, each with an explanation of what happens instead."""
 _LONG = {"-f": "--file"}
 _RENAMED = {"--wait-timeout": "--timeout"}
-_VALUES = ("-t", "--timeout", "--rmi", "--wait-timeout", "--format", "--filter", "--status", "--scale", "--pull")
-_EXEC_VALUES = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
+_FLAGS_WITH_VALUE = (
+    "-t",
+    "--timeout",
+    "--rmi",
+    "--wait-timeout",
+    "--format",
+    "--filter",
+    "--status",
+    "--scale",
+    "--pull",
+)
+_EXEC_FLAGS_WITH_VALUE = ("-e", "--env", "-u", "--user", "-w", "--workdir", "--index")
 _FILE_READING_COMMANDS = ("up", "config", "convert")
 """The subcommands that read the project's files."""
 _DIRECT_COMMANDS = {
@@ -69,7 +79,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Translation
     if not left:
         return None
     verb, given = left[0], left[1:]
-    meaning = _translate_verb(verb, given, project, on_terminal=on_terminal)
+    meaning = _translate_subcommand(verb, given, project, on_terminal=on_terminal)
     if meaning is None:
         return None
     # `run` and `exec` are skipped, because they have their own flags followed by the container's command. For `logs`,
@@ -84,7 +94,7 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Translation
     )
 
 
-def _translate_verb(
+def _translate_subcommand(
     verb: str, given: Sequence[str], project: Sequence[tuple[str, str]], *, on_terminal: bool
 ) -> Translation | None:
     """Translate the Compose subcommand `verb` with its arguments `given`.
@@ -126,7 +136,7 @@ def _translate_verb(
             )
         case "logs":
             kept = [word for word in given if word not in (*REDUNDANT_FLAGS, "--no-log-prefix")]
-            return Translation(["stack", "logs", stack, *_translate_tail(kept)])
+            return Translation(["stack", "logs", stack, *_translate_tail_flag(kept)])
         case "run":
             flags = [word for flag, value in project if flag not in _NAME for word in (_LONG.get(flag, flag), value)]
             return Translation(["stack", "compose-run", *(of_stack if names else ()), *flags, *given])
@@ -150,7 +160,7 @@ def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
     flags, services, left = list[str](), list[str](), list(given)
     while left:
         word = left.pop(0)
-        value = [left.pop(0)] if word in _VALUES and left else []
+        value = [left.pop(0)] if word in _FLAGS_WITH_VALUE and left else []
         if not word.startswith("-"):
             services.append(word)
         elif (flag := word.partition("=")[0]) not in (*REDUNDANT_FLAGS, *_IGNORED):
@@ -158,7 +168,7 @@ def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
     return flags, services
 
 
-def _translate_tail(words: Sequence[str]) -> list[str]:
+def _translate_tail_flag(words: Sequence[str]) -> list[str]:
     """Translate ``-n 5`` to ``--tail 5``. With any other value, -n names a namespace, as in all Hivemind commands."""
     pairs = zip(words, [*words[1:], ""], strict=False)
     return ["--tail" if word == "-n" and (after.isdecimal() or after == "all") else word for word, after in pairs]
@@ -168,7 +178,7 @@ def _translate_exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:
     """Translate the arguments of `exec`, which allocates a TTY unless ``-T`` is given, as in docker compose."""
     place = 0
     while place < len(given) and given[place].startswith("-"):
-        place += 2 if given[place] in _EXEC_VALUES else 1
+        place += 2 if given[place] in _EXEC_FLAGS_WITH_VALUE else 1
     options = [word for word in given[:place] if word not in ("-T", "--no-tty", "--no-TTY")]
     terminal = on_terminal and len(options) == place
     return ["-it" if terminal else "-i", *options, *given[place:]]

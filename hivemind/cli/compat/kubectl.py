@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from hivemind.cli.compat.commands import Translation, drop_kind
+from hivemind.cli.compat.commands import Translation, strip_kubectl_kind
 
 _SWITCHES = ("--all", "--list", "--overwrite", "--record", "-d")
 """The flags of these commands that take no value. All other flags take one."""
@@ -29,7 +29,7 @@ _RESOURCE_FLAGS = {
 }
 
 
-def split_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
+def split_command_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[list[str]]:
     """Split a kubectl command that names several resource kinds into one command per kind.
 
     Examples are ``get deploy,svc web`` and ``get deploy/web svc/web``. Every resulting command gets the same flags,
@@ -97,7 +97,7 @@ def translate_kubectl(words: Sequence[str]) -> Translation | None:
     """
     length = 2 if words[0] == "set" else 1
     flags, names = _split_flags(words[length:])
-    names = drop_kind(names)
+    names = strip_kubectl_kind(names)
     if not names or "--all" in flags:
         return None
     app, others = names[0], names[1:]

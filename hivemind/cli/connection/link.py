@@ -18,7 +18,7 @@ from msgspec import Struct
 from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.saved_contexts import Context
 from hivemind.client.errors import ServerUnreachable, UntrustedServer
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 FINGERPRINT_VARIABLE = "HIVEMIND_CA_FINGERPRINT"
 _FINGERPRINT_HINT = "`hivemind admin ca --fingerprint` on a node prints the right one"
@@ -53,30 +53,34 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
     """
     saved = _load_contexts()
     if expected := os.environ.get(FINGERPRINT_VARIABLE):
-        return _link_by_fingerprint(servers, expected, saved)
+        return _make_target_by_fingerprint(servers, expected, saved)
     owner = next((each for each in saved if token is not None and each.token == token), None)
     if owner is not None and owner.ca is not None:
         # The token belongs to this cluster, so require its CA from any node. Only a public domain of the cluster
         # presents a different CA.
-        if _shares_a_node(owner, servers) or _list_http_urls(servers) or _find_server(servers)[1] is not None:
-            return _make_pinned_link(servers, owner.ca)
+        if (
+            _shares_a_node(owner, servers)
+            or _list_http_urls(servers)
+            or _fetch_first_offered_ca(servers)[1] is not None
+        ):
+            return _make_pinned_target(servers, owner.ca)
         return Link(servers)
-    if are_local(servers):
+    if are_all_loopback_http(servers):
         return Link(servers)
-    if known := _list_pins(saved, servers):
-        return _make_pinned_link(servers, known[0])
+    if known := _list_pinned_cas(saved, servers):
+        return _make_pinned_target(servers, known[0])
     if not _list_http_urls(servers):
         return Link(servers)
-    server, ca = _find_server(servers)
+    server, ca = _fetch_first_offered_ca(servers)
     if ca is None:
         _warn_of_plain_http(servers)
         return Link(servers)
     if owner is not None and _shares_a_node(owner, servers):
         # The context was saved by an older version, which did not pin the CA.
-        contexts.pin(owner, ca)
-        _report_pinned(server, ca)
+        contexts.pin_ca(owner, ca)
+        _report_pinned_ca(server, ca)
     # Put this server first, because the servers listed before it did not respond.
-    return _make_pinned_link([server, *(other for other in servers if other != server)], ca)
+    return _make_pinned_target([server, *(other for other in servers if other != server)], ca)
 
 
 def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
@@ -86,14 +90,14 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
     """
     saved = _load_contexts()
     if expected:
-        return _link_by_fingerprint(servers, expected, saved)
-    server, ca = _find_server(servers)
-    if ca is not None and ca in _list_pins(saved, servers):
-        return _make_pinned_link(servers, ca)
+        return _make_target_by_fingerprint(servers, expected, saved)
+    server, ca = _fetch_first_offered_ca(servers)
+    if ca is not None and ca in _list_pinned_cas(saved, servers):
+        return _make_pinned_target(servers, ca)
     # Ignore pins for loopback: local clusters are often recreated at the same address, and no network is involved.
-    known = [] if ca is not None and are_local(servers) else _list_pins(saved, servers)
-    if known and ca is not None and _find_successor(server, known[0]) == ca:
-        return _make_pinned_link(servers, ca)
+    known = [] if ca is not None and are_all_loopback_http(servers) else _list_pinned_cas(saved, servers)
+    if known and ca is not None and _find_successor_ca(server, known[0]) == ca:
+        return _make_pinned_target(servers, ca)
     if known:
         found = "no longer offers TLS with a cluster's CA" if ca is None else f"has the CA {_compute_fingerprint(ca)}"
         advice = "" if ca is not None else "; `hivemind context rm NAME` forgets the pin"
@@ -104,18 +108,18 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
     if not any(each.ca == ca for each in saved):
         if _list_http_urls([server]):
             # Pin without asking: scripts that use http:// must keep working, and TLS does them no harm.
-            _report_pinned(server, ca)
+            _report_pinned_ca(server, ca)
         elif _is_trusted_by_system(server):
             return Link(servers)
         else:
             _confirm_ca(server, ca)
-    return _make_pinned_link(servers, ca)
+    return _make_pinned_target(servers, ca)
 
 
-def find_pinned_link(servers: Sequence[str]) -> Link | None:
+def find_pinned_target(servers: Sequence[str]) -> Link | None:
     """Return a `Link` with the CA pinned for `servers`, or None if there is no pin. Makes no request."""
-    pins = _list_pins(_load_contexts(), servers)
-    return _make_pinned_link(servers, pins[0]) if pins else None
+    pins = _list_pinned_cas(_load_contexts(), servers)
+    return _make_pinned_target(servers, pins[0]) if pins else None
 
 
 def list_saved_nodes(ca: str) -> Sequence[str]:
@@ -135,7 +139,7 @@ def _load_contexts() -> list[Context]:
     return [each for name, each in sorted(saved.contexts.items(), key=lambda item: item[0] != saved.current)]
 
 
-def _list_pins(saved: Sequence[Context], servers: Sequence[str]) -> list[str]:
+def _list_pinned_cas(saved: Sequence[Context], servers: Sequence[str]) -> list[str]:
     return [each.ca for each in saved if each.ca is not None and _shares_a_node(each, servers)]
 
 
@@ -155,7 +159,7 @@ def _list_http_urls(servers: Sequence[str]) -> list[str]:
     return [server for server in servers if urlsplit(server).scheme == "http"]
 
 
-def are_local(servers: Sequence[str]) -> bool:
+def are_all_loopback_http(servers: Sequence[str]) -> bool:
     """Return whether all `servers` are ``http://`` URLs of loopback addresses."""
     return len(_list_http_urls(servers)) == len(servers) and all(map(_is_loopback, servers))
 
@@ -175,30 +179,30 @@ def _is_loopback(server: str) -> bool:
         return host == "localhost"
 
 
-def _make_pinned_link(servers: Sequence[str], ca: str) -> Link:
+def _make_pinned_target(servers: Sequence[str], ca: str) -> Link:
     from hivemind.client.pinning import on_rotation
     from hivemind.client.trust import urls_for
 
-    on_rotation(_follow_rotation)
+    on_rotation(_on_ca_rotation)
     return Link(urls_for(servers, ca), ca)
 
 
-def _follow_rotation(pinned: str, successor: str) -> None:
+def _on_ca_rotation(pinned: str, successor: str) -> None:
     """Report a CA rotation, and replace the pinned CA with its successor in the saved contexts.
 
     Certificates signed by the old CA are rejected from then on.
     """
     news = f"The cluster has a new CA, whose fingerprint is {_compute_fingerprint(successor)}"
     if os.environ.get(FINGERPRINT_VARIABLE) == _compute_fingerprint(pinned):
-        print_remark(f"warning: {news}; put that into {FINGERPRINT_VARIABLE}, or the earlier CA stays trusted")
+        print_note(f"warning: {news}; put that into {FINGERPRINT_VARIABLE}, or the earlier CA stays trusted")
     else:
-        print_remark(f"{news}; {_FINGERPRINT_HINT}")
+        print_note(f"{news}; {_FINGERPRINT_HINT}")
     try:
         for each in _load_contexts():
             if each.ca == pinned:
-                contexts.pin(each, successor)
+                contexts.pin_ca(each, successor)
     except OSError as error:
-        print_remark(f"warning: the new CA is not saved: {error}")
+        print_note(f"warning: the new CA is not saved: {error}")
 
 
 def _compute_fingerprint(ca: str) -> str:
@@ -207,7 +211,7 @@ def _compute_fingerprint(ca: str) -> str:
     return fingerprint(ca)
 
 
-def _link_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[Context]) -> Link:
+def _make_target_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[Context]) -> Link:
     from hivemind.client.pinning import FINGERPRINT, fetch_ca
 
     if FINGERPRINT.fullmatch(expected) is None:
@@ -215,10 +219,10 @@ def _link_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[
             f"--ca-fingerprint or {FINGERPRINT_VARIABLE}: expected 52 characters of a-z and 2-7; {_FINGERPRINT_HINT}"
         )
     known = (each.ca for each in saved if each.ca is not None and _compute_fingerprint(each.ca) == expected)
-    return _make_pinned_link(servers, next(known, None) or fetch_ca(*servers, fingerprint=expected))
+    return _make_pinned_target(servers, next(known, None) or fetch_ca(*servers, fingerprint=expected))
 
 
-def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
+def _fetch_first_offered_ca(servers: Sequence[str]) -> tuple[str, str | None]:
     """Return the first server that responds, and the CA that it presents. Raises ServerUnreachable."""
     from hivemind.client.pinning import offered_ca
 
@@ -230,11 +234,11 @@ def _find_server(servers: Sequence[str]) -> tuple[str, str | None]:
     return servers[-1], offered_ca(servers[-1])
 
 
-def _find_successor(server: str, pinned: str) -> str | None:
+def _find_successor_ca(server: str, pinned: str) -> str | None:
     """Return the successor of the pinned CA, or None if `server` cannot prove a rotation from the pinned CA."""
     from hivemind.client.pinning import accepts, find_newest, on_rotation, pinned_context, secured
 
-    on_rotation(_follow_rotation)
+    on_rotation(_on_ca_rotation)
     return find_newest(pinned) if accepts(pinned_context(pinned), secured(server)) else None
 
 
@@ -263,14 +267,14 @@ def _confirm_ca(server: str, ca: str) -> None:
         raise click.Abort
 
 
-def _report_pinned(server: str, ca: str) -> None:
+def _report_pinned_ca(server: str, ca: str) -> None:
     compare = "" if _is_loopback(server) else f"; {_FINGERPRINT_HINT}"
-    print_remark(f"Pinning the cluster's CA, whose fingerprint is {_compute_fingerprint(ca)}{compare}")
+    print_note(f"Pinning the cluster's CA, whose fingerprint is {_compute_fingerprint(ca)}{compare}")
 
 
 def _warn_of_plain_http(servers: Sequence[str]) -> None:
     if exposed := [server for server in _list_http_urls(servers) if not _is_loopback(server)]:
-        print_remark(
+        print_note(
             f"warning: passwords, tokens and secrets travel in clear text to {', '.join(exposed)}: the server offers no"
             " TLS with a cluster's CA. Upgrade the node or remove its `tls: off`; see `hivemind help tls`"
         )

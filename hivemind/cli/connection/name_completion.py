@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.compat.commands import split_kind
+from hivemind.cli.compat.commands import split_kubectl_kind
 from hivemind.cli.lazy_commands import LazyCommands
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class _ResourceNameType(click.types.StringParamType):
         self._with_kind = with_kind
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return split_kind(value)[-1] if self._with_kind and isinstance(value, str) else value
+        return split_kubectl_kind(value)[-1] if self._with_kind and isinstance(value, str) else value
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
         import threading
@@ -80,7 +80,7 @@ def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str],
     return complete
 
 
-def complete_names(root: click.Group, name: str, command: click.Command) -> None:
+def add_name_completion(root: click.Group, name: str, command: click.Command) -> None:
     """Add shell completion of resource names to the first argument of `command` or of its subcommands.
 
     `name` is the command's name in `root`. The candidates come from the `ls` command of the matching resource type.

@@ -15,7 +15,7 @@ import click
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import TYPED_ARGS_KEY
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import ApiError
@@ -39,7 +39,7 @@ They were released without the namespace check, so scripts may rely on them find
 """
 
 
-async def change_in_namespace(
+async def run_with_namespace_guard(
     client: AsyncRequests, path: str, change: Callable[[], Coroutine[Any, Any, T]], *, typed: str = ""
 ) -> T:
     """Run `change` on the resource at `path`, restricted to the chosen namespace, or else to `default`.
@@ -60,7 +60,7 @@ async def change_in_namespace(
     if client.namespace is not None or "%2F" in path:
         return await change()
     try:
-        return await _change_within(client, DEFAULT, change)
+        return await _run_in_namespace(client, DEFAULT, change)
     except ApiError as error:
         if error.status == 400 and "unknown parameter 'namespace'" in error.message:
             return await change()  # a first-version server, which has no namespaces
@@ -86,11 +86,11 @@ async def change_in_namespace(
     ):
         missing.args = (f"{place}: `{context.command_path} -n {namespace} {typed or name}`",)
         raise missing
-    _confirm(place)
-    return await _change_within(client, namespace, change)
+    _confirm_or_print_note(place)
+    return await _run_in_namespace(client, namespace, change)
 
 
-async def confirm_replacing(client: AsyncRequests, name: str, namespace: str) -> None:
+async def confirm_cross_namespace_deploy(client: AsyncRequests, name: str, namespace: str) -> None:
     """Ask for confirmation before a spec file replaces an app outside the `default` namespace.
 
     A file without a namespace may have been meant to create a new app in `default`. Nothing is asked if the user chose
@@ -103,7 +103,7 @@ async def confirm_replacing(client: AsyncRequests, name: str, namespace: str) ->
         and namespace != DEFAULT
         and not await _is_only_visible_namespace(client, namespace)
     ):
-        _confirm(
+        _confirm_or_print_note(
             f"{_describe_namespace_mismatch(name, namespace)}, and the file replaces it; `-n {DEFAULT}`"
             " creates another app"
         )
@@ -113,11 +113,11 @@ def _describe_namespace_mismatch(name: str, namespace: str) -> str:
     return f"{name!r} is in namespace {namespace!r}, not in {DEFAULT!r}"
 
 
-def _confirm(fact: str) -> None:
+def _confirm_or_print_note(fact: str) -> None:
     if sys.stdin.isatty():
         click.confirm(f"{fact}. Continue?", abort=True, err=True)
     else:
-        print_remark(f"note: {fact}")
+        print_note(f"note: {fact}")
 
 
 def _list_command_names(context: click.Context) -> tuple[str | None, ...]:
@@ -125,7 +125,7 @@ def _list_command_names(context: click.Context) -> tuple[str | None, ...]:
     return () if context.parent is None else (*_list_command_names(context.parent), context.command.name)
 
 
-async def _change_within(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def _run_in_namespace(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:
     client.namespace = namespace
     try:
         return await change()

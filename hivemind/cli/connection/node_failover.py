@@ -13,16 +13,16 @@ from urllib.parse import urlsplit
 from hivemind.cli.connection.link import Link, list_saved_nodes
 from hivemind.client.errors import ServerUnreachable
 from hivemind.client.http_connection import Unconnected, connect_to, has_proxy
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
-_HEAD_START_S = 1.0
+_LOGIN_NODE_TIMEOUT_S = 1.0
 """How long to try the login node before trying the others.
 
 A timeout is needed because a powered-off machine does not refuse connections.
 """
 
 
-def choose_node(link: Link) -> tuple[Link, socket.socket | None]:
+def choose_reachable_node(link: Link) -> tuple[Link, socket.socket | None]:
     """Return the connection target of a reachable node, and the socket of the check if it is still open.
 
     If the first server of `link` accepts a connection, return `link` unchanged with that connection, which the caller
@@ -36,18 +36,18 @@ def choose_node(link: Link) -> tuple[Link, socket.socket | None]:
     if link.ca is None or not others or has_proxy() or not first.netloc.isascii():
         return link, None
     try:
-        return link, connect_to(first.hostname or "", first.port or 443, _HEAD_START_S)
+        return link, connect_to(first.hostname or "", first.port or 443, _LOGIN_NODE_TIMEOUT_S)
     except Unconnected as error:
         problem = f"{link.servers[0]}: {error}"
-    chosen = _find_member([*link.servers, *others], link.ca)
+    chosen = _find_first_trusted_node([*link.servers, *others], link.ca)
     if chosen is None:
         raise ServerUnreachable(f"{problem}; no other node responds either: {', '.join(others)}", refused=True)
     if chosen != link.servers[0]:
-        print_remark(f"note: {link.servers[0]} is not responding; using {chosen}")
+        print_note(f"note: {link.servers[0]} is not responding; using {chosen}")
     return Link([chosen], link.ca), None
 
 
-def _find_member(servers: Sequence[str], ca: str) -> str | None:
+def _find_first_trusted_node(servers: Sequence[str], ca: str) -> str | None:
     """Try all servers in parallel, and return the first to present a certificate signed by `ca`, or None."""
     from queue import SimpleQueue
     from threading import Thread

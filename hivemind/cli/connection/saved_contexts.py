@@ -50,7 +50,7 @@ def get_token_path() -> Path:
     return Path.home() / ".hivemind/token"
 
 
-def _get_path() -> Path:
+def _get_contexts_path() -> Path:
     return Path.home() / ".hivemind/contexts.json"
 
 
@@ -64,25 +64,25 @@ def read_saved_token() -> str | None:
 def load() -> Contexts:
     """Load the saved contexts. Raises click.UsageError if the file is damaged."""
     try:
-        return msgspec.json.decode(_get_path().read_bytes(), type=Contexts)
+        return msgspec.json.decode(_get_contexts_path().read_bytes(), type=Contexts)
     except FileNotFoundError:
         return Contexts()
     except msgspec.MsgspecError as error:
-        raise click.UsageError(f"{_get_path()}: {error}; repair or delete the file") from error
+        raise click.UsageError(f"{_get_contexts_path()}: {error}; repair or delete the file") from error
 
 
-def log_in(name: str | None, server: str, token: str, ca: str | None, nodes: Sequence[str] = ()) -> None:
+def save_login(name: str | None, server: str, token: str, ca: str | None, nodes: Sequence[str] = ()) -> None:
     """Save a context and make it current. Its name defaults to the server's host name."""
     name = name or _get_host(server)
     saved = load()
     _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca, tuple(nodes))}))
 
 
-def pin(context: Context, ca: str) -> None:
+def pin_ca(context: Context, ca: str) -> None:
     """Pin the CA certificate `ca` (PEM) in a saved context."""
     saved = load()
     pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
-    _write(_get_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
+    _write(_get_contexts_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
 
 
 def log_out() -> None:
@@ -107,7 +107,7 @@ def remove(name: str) -> None:
     find(saved, name)
     others = {other: context for other, context in saved.contexts.items() if other != name}
     if saved.current != name:
-        _write(_get_path(), msgspec.json.encode(replace(saved, contexts=others)))
+        _write(_get_contexts_path(), msgspec.json.encode(replace(saved, contexts=others)))
     else:
         _save(Contexts(None, others))
 
@@ -127,7 +127,7 @@ def _get_host(server: str) -> str:
 def _save(contexts: Contexts) -> None:
     """Write the contexts file, and update or delete the token file to match the current context."""
     context = None if contexts.current is None else contexts.contexts.get(contexts.current)
-    _write(_get_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
+    _write(_get_contexts_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
     if context is None or context.token is None:
         get_token_path().unlink(missing_ok=True)
     else:

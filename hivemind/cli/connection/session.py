@@ -20,7 +20,7 @@ from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
 from hivemind.cli.exits import LIST_NAMESPACES, translate_deploy_errors
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from socket import socket
@@ -94,27 +94,29 @@ class Session(Struct, frozen=True):
     @property
     def link(self) -> Link:
         """The URLs and the CA for all connections to the cluster. Raises the same errors as `find_link`."""
-        return self._get_contact()[0]
+        return self._get_target_and_continuity()[0]
 
-    def _get_contact(self) -> tuple[Link, Continuity]:
+    def _get_target_and_continuity(self) -> tuple[Link, Continuity]:
         link, continuity, connection = self._connect()
         if connection is not None:
             connection.close()
         return link, continuity
 
     def _connect(self) -> tuple[Link, Continuity, socket | None]:
-        """Call `_choose_link` once per command and cache the result, because a second call could fail in an outage."""
+        """Call `_choose_target` once per command and cache the result, because a second call could fail in an
+        outage.
+        """
         given = self.given_link
         key = (self.server, self.token, self.fails_over, given and (given.ca, *given.servers))
         if key in self.contacts:
             return *self.contacts[key], None
-        link, connection = self._choose_link()
+        link, connection = self._choose_target()
         pinned = link.ca if self.fails_over else None
-        continuity = Continuity(print_remark, lambda: () if pinned is None else list_saved_nodes(pinned))
+        continuity = Continuity(print_note, lambda: () if pinned is None else list_saved_nodes(pinned))
         self.contacts[key] = link, continuity
         return link, continuity, connection
 
-    def _choose_link(self) -> tuple[Link, socket | None]:
+    def _choose_target(self) -> tuple[Link, socket | None]:
         """Return the connection target, and the socket to its first server if the reachability check opened one."""
         if self.given_link is not None:
             return self.given_link, None
@@ -122,16 +124,16 @@ class Session(Struct, frozen=True):
         link = find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
         if not self.fails_over or link.ca is None:
             return link, None
-        from hivemind.cli.connection.node_failover import choose_node
+        from hivemind.cli.connection.node_failover import choose_reachable_node
 
-        return choose_node(link)
+        return choose_reachable_node(link)
 
     def make_client(self, *, anonymous: bool = False) -> Client:
         # Imported lazily, like trio below, to keep `--help` fast.
         from hivemind.client import Client
 
         credentials = None if anonymous else self.credentials
-        link, continuity = self._get_contact()
+        link, continuity = self._get_target_and_continuity()
         return Client(
             *link.servers, credentials=credentials, namespace=self.namespace, ca=link.ca, continuity=continuity
         )
@@ -143,7 +145,7 @@ class Session(Struct, frozen=True):
         """Format `name` for use in a suggested command, adding ``-n`` if this command was given a namespace."""
         return name if self.namespace is None or "/" in name else f"{name} -n {self.namespace}"
 
-    def narrow_to(self, spec: Mapping[str, Any]) -> Session:
+    def in_namespace_of_spec(self, spec: Mapping[str, Any]) -> Session:
         """Return a session for the namespace of the resource that `spec` describes.
 
         The namespace in `spec` takes precedence over HIVEMIND_NAMESPACE. Raises click.UsageError if it contradicts
@@ -197,7 +199,7 @@ def _find_default_server() -> str:
     return load().server or DEFAULT_SERVER
 
 
-def _check_server(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+def _validate_server_option(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
     for server in (value or "").split(",") if value is not None else ():
         url = urlsplit(server.strip())
         if url.scheme not in ("http", "https") or not url.netloc:
@@ -276,10 +278,10 @@ def _complete_namespace_name(
 _context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_complete_context_name)
 
 
-def add_outer_options(group: Callable[..., Any]) -> Callable[..., Any]:
+def add_root_options(group: Callable[..., Any]) -> Callable[..., Any]:
     """Add the shared options to the root command, for use before a command: ``hivemind --server … status``."""
 
-    @click.option("--server", callback=_check_server, help=_SERVER_HELP)
+    @click.option("--server", callback=_validate_server_option, help=_SERVER_HELP)
     @click.option("--token", help=_TOKEN_HELP)
     @_context_option
     @click.option("--output", "-o", type=OUTPUTS, help=_OUTPUT_HELP)
@@ -306,7 +308,7 @@ def pass_session(
         envvar="HIVEMIND_SERVER",
         default=_find_default_server,
         show_default=f"the last login, else {DEFAULT_SERVER}",
-        callback=_check_server,
+        callback=_validate_server_option,
         help=_SERVER_HELP,
     )
     @click.option("--token", envvar="HIVEMIND_TOKEN", help=_TOKEN_HELP)
@@ -327,12 +329,12 @@ def pass_session(
         if cluster := cluster or outer.get("context"):
             chosen = {
                 **chosen,
-                **{name: value for name, value in _read_context(cluster).items() if name not in by_flag},
+                **{name: value for name, value in _read_saved_context(cluster).items() if name not in by_flag},
             }
         if "." in (chosen["namespace"] or ""):
-            from hivemind.deploying.compose_files import resolve_stack
+            from hivemind.deploying.compose_files import resolve_stack_name
 
-            chosen["namespace"] = resolve_stack(str(chosen["namespace"]))
+            chosen["namespace"] = resolve_stack_name(str(chosen["namespace"]))
         given = "server" in by_flag or context.get_parameter_source("server") is ParameterSource.ENVIRONMENT
         session = Session(**chosen, namespace_by_flag="namespace" in by_flag, server_is_given=given)  # type: ignore[arg-type]
         session = replace(session, fails_over=not given)
@@ -342,11 +344,11 @@ def pass_session(
     return _context_option(with_session) if with_context else with_session
 
 
-details_options = functools.partial(pass_session, outputs=OutputFormatType([*OUTPUTS.choices, "name"]))
+pass_session_with_name_output = functools.partial(pass_session, outputs=OutputFormatType([*OUTPUTS.choices, "name"]))
 """A variant of `pass_session` that also allows ``-o name``, for commands that show a single resource."""
 
 
-def _read_context(name: str) -> dict[str, str]:
+def _read_saved_context(name: str) -> dict[str, str]:
     """Return the server and token of a saved context. Raises click.UsageError."""
     saved = find(load(), name)
     if saved.token is None:

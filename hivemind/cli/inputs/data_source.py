@@ -47,7 +47,7 @@ def read_secret(file: Path | None, *, keep_newline: bool) -> bytes:
     return value
 
 
-def encode_field(name: str, data: bytes) -> dict[str, Any]:
+def encode_data_field(name: str, data: bytes) -> dict[str, Any]:
     """Return the request body fields for `data`: the field `name`, and `encoding` if it is not plain text."""
     text, encoding = encode_as_text(data)
     return {name: text} if encoding == "text" else {name: text, "encoding": encoding}

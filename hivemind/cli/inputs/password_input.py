@@ -17,7 +17,7 @@ password_stdin_option = click.option("--password-stdin", is_flag=True, help="Rea
 code_option = click.option("--code", help="Two-factor code or recovery code. Prompted for if needed.")
 
 
-def ask_code(text: str = "Authenticator code, or a recovery code") -> str:
+def prompt_two_factor_code(text: str = "Authenticator code, or a recovery code") -> str:
     """Prompt for a two-factor code. Without a terminal, read one line of standard input.
 
     Raises click.UsageError if the code is empty.
@@ -49,7 +49,7 @@ def ask_password(text: str, *, twice: bool = False) -> str:
     return password
 
 
-def read_password() -> str:
+def read_password_from_stdin() -> str:
     """Read a password from standard input, without its trailing newline.
 
     Raises click.UsageError if it is empty.

@@ -89,7 +89,9 @@ def _parse_json(text: str, file: Path) -> Any:
     JSON is tried first, because the YAML parser rejects tabs and surrogate pairs that are valid JSON.
     """
     try:
-        return _convert_scalars(json.loads(text, object_pairs_hook=_make_object, parse_float=Decimal), as_text=False)
+        return _convert_scalars(
+            json.loads(text, object_pairs_hook=_make_dict_without_duplicates, parse_float=Decimal), as_text=False
+        )
     except RecursionError:
         raise click.UsageError(f"{file}: nested too deeply") from None
     except json.JSONDecodeError as error:
@@ -120,7 +122,7 @@ def _convert_scalars(value: Any, *, as_text: bool) -> Any:
     return value
 
 
-def _make_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _make_dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     mapping = dict(pairs)
     if len(mapping) < len(pairs):
         names = [name for name, _ in pairs]

@@ -21,14 +21,14 @@ def format_lag(lag_s: float) -> str:
     return f"{lag_s:.1f}s" if lag_s < 10 else f"{lag_s:.0f}s"
 
 
-def format_copy(copy: Mapping[str, Any]) -> str:
+def format_copy_status(copy: Mapping[str, Any]) -> str:
     """Format the status of a volume's copy on one node, as in ``node-2 (zone b): ready, 1.4s old``."""
     zone = f" (zone {copy['zone']})" if copy["zone"] else ""
     age = "" if copy["lag_s"] is None else f", {format_lag(copy['lag_s'])} old"
     return f"{copy['node_id']}{zone}: {copy['state']}{age}"
 
 
-def add_copy_cells(row: Mapping[str, Any]) -> dict[str, Any]:
+def add_replication_columns(row: Mapping[str, Any]) -> dict[str, Any]:
     """Add the table columns `ready` and `lag` to a volume. Both are None if the volume is not replicated."""
     replication = row.get("replication")
     if replication is None:
@@ -42,12 +42,12 @@ def _format_lag_cell(copy: Mapping[str, Any]) -> str:
     return " ".join(words if copy["state"] == "ready" else [*words, copy["state"]])
 
 
-def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def list_replication_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     """Yield the notes to print below a volume table: moves, failovers, and why failover is not automatic."""
     for row in rows:
         if (replication := row.get("replication")) is None:
             continue
-        notes = _describe_changes(replication)
+        notes = _describe_move_and_failover(replication)
         if replication["wanted"] > 1 and replication["copies"] and not replication["auto_failover"]:
             notes.setdefault("failing_over", f"does not fail over automatically: {replication['manual_because']}")
         yield from (f"{row['name']}: {note}" for note in notes.values())
@@ -80,7 +80,7 @@ def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
         "nodes": copies,
         "copied_with": replication["copied_with"],
         "failover": automatic if replication["auto_failover"] else f"not automatic: {replication['manual_because']}",
-        **_describe_changes(replication),
+        **_describe_move_and_failover(replication),
         "last_failover": last and f"at {last['at']} from {last['former_node_id']}: {describe_failover(last)}",
     }
 
@@ -110,7 +110,7 @@ def describe_durability(status: Mapping[str, Any]) -> str:
     return f"Durable responses: {status['state']}" + (remark and f" ({remark})")
 
 
-def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
+def _describe_move_and_failover(replication: Mapping[str, Any]) -> dict[str, str]:
     """Describe a volume's current or failed move and its pending failover, keyed by their display labels."""
     changes = {}
     if move := replication["move"]:

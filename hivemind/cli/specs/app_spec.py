@@ -9,11 +9,11 @@ from typing import Any
 import click
 
 from hivemind.cli.inputs.spec_file import read_body, unquote_numbers
-from hivemind.cli.specs.container_options import make_mapped_settings, make_plain_settings
+from hivemind.cli.specs.container_options import make_merged_fields, make_replacing_fields
 from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.specs.mount_forms import add_mounts
-from hivemind.cli.specs.route_forms import add_domains
-from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair, parse_ports, restart
+from hivemind.cli.specs.route_forms import apply_domain_flags
+from hivemind.cli.specs.short_forms import expand_short_forms, parse_key_value, parse_ports, restart
 
 _PASSTHROUGH_FIELDS = (
     "name", "image", "resolve_image", "mode", "replicas", "service", "node_affinity", "service_affinity",
@@ -46,30 +46,32 @@ def make_deploy_body(
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
     body = dict(base or {}) if file is None else _read_app_file(file)
-    apply_options(body, options, _PASSTHROUGH_FIELDS)
+    copy_options_to_spec(body, options, _PASSTHROUGH_FIELDS)
     if options["database"] == "off":
         del body["database"]
         if options["without_copy"] is None:
             body.pop("without_copy", None)
-    merge(body, "resources", pick_given(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
-    target = make_health_target(options["health_command"], options["health_http"], options["health_tcp"])
+    merge_into_field(body, "resources", pick_given_options(options, ("cpu", "memory", "cpu_limit", "memory_limit")))
+    target = make_health_probe(options["health_command"], options["health_http"], options["health_tcp"])
     if options["no_health_check"]:
         target = {"disable": True}
     if target is not None:
         # A health check has one probe, so a new one replaces the old one.
         before = {name: value for name, value in get_mapping(body, "health_check").items() if name not in PROBES}
         body["health_check"] = {**before, **target}
-    merge(
-        body, "health_check", pick_given(options, ("interval", "timeout", "retries", "start_period"), prefix="health_")
+    merge_into_field(
+        body,
+        "health_check",
+        pick_given_options(options, ("interval", "timeout", "retries", "start_period"), prefix="health_"),
     )
     _merge_scaling(body, options["autoscale"], options["min_available"])
     if options["image_updates"] is not None:
         _merge_image_updates(body, options["image_updates"])
     if options["restart"] is not None:
-        merge(body, "restart", restart("--restart", options["restart"]))
+        merge_into_field(body, "restart", restart("--restart", options["restart"]))
     if env or env_files or env_rm:
         body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
-    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
+    merge_into_field(body, "labels", dict(parse_key_value("--label", text) for text in label))
     for key, items in (
         ("ports", [port for text in ports for port in parse_ports("--port", text)]),
         ("depends_on", [_parse_dependency(t) for t in depends_on]),
@@ -77,9 +79,9 @@ def make_deploy_body(
     ):
         if items:
             body[key] = items
-    add_domains(body, domains)
+    apply_domain_flags(body, domains)
     add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
-    add_settings(body, options)
+    apply_container_flags(body, options)
     if args:
         body["args"] = list(args)
     for required in ("name", "image"):
@@ -109,10 +111,10 @@ def _read_app_file(file: Path) -> dict[str, Any]:
     """Read the app spec in `file` and convert it to the API's format. Raises click.UsageError."""
     from consensus.model.app_spec import AppSpec
 
-    return unquote_numbers(expand_short_forms(_extract_spec(_read_spec(file))), AppSpec)
+    return unquote_numbers(expand_short_forms(_extract_spec_from_app_info(_read_app_mapping(file))), AppSpec)
 
 
-def _read_spec(file: Path) -> dict[str, Any]:
+def _read_app_mapping(file: Path) -> dict[str, Any]:
     """Return the mapping in `file`. Raises click.UsageError if it is a compose file or a Kubernetes manifest."""
     body = read_body(file)
     for key, kind, command in (("services", "a compose file", "stack deploy"), ("apiVersion", "a manifest", "apply")):
@@ -121,14 +123,14 @@ def _read_spec(file: Path) -> dict[str, Any]:
     return body
 
 
-def add_settings(body: dict[str, Any], options: Mapping[str, Any]) -> None:
+def apply_container_flags(body: dict[str, Any], options: Mapping[str, Any]) -> None:
     """Apply the flags in `CONTAINER_OPTIONS` to the spec `body`, in place."""
-    body |= make_plain_settings(options)
-    for field, values in make_mapped_settings(options).items():
-        merge(body, field, values)
+    body |= make_replacing_fields(options)
+    for field, values in make_merged_fields(options).items():
+        merge_into_field(body, field, values)
 
 
-def _extract_spec(body: dict[str, Any]) -> dict[str, Any]:
+def _extract_spec_from_app_info(body: dict[str, Any]) -> dict[str, Any]:
     """Extract the spec if `body` is the output of ``app info``. Otherwise return `body` unchanged."""
     if "running_replicas" not in body:
         return body
@@ -153,16 +155,16 @@ def _drop_nulls(value: Any) -> Any:
     return value
 
 
-def apply_options(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
+def copy_options_to_spec(body: dict[str, Any], options: Mapping[str, Any], names: Sequence[str]) -> None:
     """Copy the options listed in `names` to the same fields of the spec `body`, skipping those not given."""
-    body |= pick_given(options, names)
+    body |= pick_given_options(options, names)
     if options["image"] is not None:
         # The tag may point to a new image, so it must be resolved again.
         for name in ("image_digest", "image_architectures"):
             body.pop(name, None)
 
 
-def pick_given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
+def pick_given_options(options: Mapping[str, Any], names: Sequence[str], *, prefix: str = "") -> dict[str, Any]:
     """Map each of `names` to the value of the option `prefix` + name, skipping options that were not given."""
     return {name: options[prefix + name] for name in names if options[prefix + name] is not None}
 
@@ -170,7 +172,7 @@ def pick_given(options: Mapping[str, Any], names: Sequence[str], *, prefix: str 
 PROBES = ("command", "http", "tcp", "disable")
 
 
-def make_health_target(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
+def make_health_probe(command: str | None, http: str | None, tcp: int | None) -> dict[str, Any] | None:
     """Build the probe of a `health_check` from the command, HTTP or TCP flag. Return None if none is set."""
     if command is not None:
         return {"command": command}
@@ -193,7 +195,7 @@ def _merge_scaling(body: dict[str, Any], autoscale: str | None, min_available: s
     if autoscale == "off":
         body["autoscale"] = None
     elif autoscale is not None:
-        merge(body, "autoscale", _parse_autoscale(autoscale))
+        merge_into_field(body, "autoscale", _parse_autoscale(autoscale))
     if min_available is not None:
         body["min_available"] = int(min_available) if min_available.isdecimal() else min_available
 
@@ -224,7 +226,7 @@ def _parse_toleration(text: str) -> dict[str, str]:
     return {"key": key, **how, **({"effect": effect} if effect else {})}
 
 
-def merge(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
+def merge_into_field(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
     """Merge `values` into the mapping `body[key]`. Raises click.UsageError if that is not a mapping."""
     if values:
         body[key] = {**get_mapping(body, key), **values}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 
 class ContainerArgsCommand(click.Command):
@@ -22,7 +22,5 @@ class ContainerArgsCommand(click.Command):
             ):
                 raise click.UsageError(f"files follow --file: `{ctx.command_path} -f {words[0]}`", ctx)
             text = " ".join(map(repr, words))
-            print_remark(
-                f"note: {text} became arguments of the container's command, as after --; --image sets the image"
-            )
+            print_note(f"note: {text} became arguments of the container's command, as after --; --image sets the image")
         return rest

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 
-class _Cores(click.ParamType[float]):
+class _CpuCoresType(click.ParamType[float]):
     """The click type for a CPU amount, in cores (``0.5``) or in millicores as in Kubernetes (``500m``)."""
 
     name = "cores"
@@ -25,7 +25,7 @@ class _Cores(click.ParamType[float]):
             self.fail(f"expected a number of cores such as 0.5 or 500m, got {text!r}", parameter, context)
 
 
-CORES = _Cores()
+CORES = _CpuCoresType()
 _LIST_FIELDS_BY_FLAG = {
     "group_add": "group_add",
     "cap_add": "cap_add",
@@ -109,7 +109,7 @@ CONTAINER_OPTIONS = (
 )
 
 
-def make_plain_settings(options: Mapping[str, Any]) -> dict[str, Any]:
+def make_replacing_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the spec fields that the container flags replace entirely, rather than merge into."""
     fields = {field: options[flag] for flag, field in _SCALAR_FIELDS_BY_FLAG.items() if options[flag] is not None}
     fields |= {field: list(options[flag]) for flag, field in _LIST_FIELDS_BY_FLAG.items() if options[flag]}
@@ -152,18 +152,18 @@ def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
     return {"networks": [name for name in names if name not in ("bridge", "default")]}
 
 
-def make_mapped_settings(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+def make_merged_fields(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """Return the entries that the container flags add to mapping fields of the spec, such as `ulimits`."""
     return {
         "ulimits": dict(_parse_ulimit("--ulimit", text) for text in options["ulimit"]),
-        "extra_hosts": dict(_parse_host("--add-host", text) for text in options["add_host"]),
+        "extra_hosts": dict(_parse_extra_host("--add-host", text) for text in options["add_host"]),
         "sysctls": dict(_parse_assignment("--sysctl", text) for text in options["sysctl"]),
         "env_fields": dict(_parse_assignment("--env-field", text) for text in options["env_field"]),
         "logging": dict(_parse_log_option("--log-opt", text) for text in options["log_opt"]),
     }
 
 
-def expand_settings(body: dict[str, Any]) -> None:
+def expand_container_short_forms(body: dict[str, Any]) -> None:
     """Expand compose-style short syntax in the container settings of `body`, in place.
 
     Raises click.UsageError, which names the malformed field.
@@ -173,7 +173,7 @@ def expand_settings(body: dict[str, Any]) -> None:
     for field in ("dns", "dns_search"):
         if isinstance(text := body.get(field), str):
             body[field] = [text]
-    for field, read in (("extra_hosts", _parse_host), ("sysctls", _parse_assignment)):
+    for field, read in (("extra_hosts", _parse_extra_host), ("sysctls", _parse_assignment)):
         if isinstance(items := body.get(field), list):
             body[field] = dict(read(f"{field}[{i}]", str(item)) for i, item in enumerate(items))
     if isinstance(values := body.get("sysctls"), dict):
@@ -194,7 +194,7 @@ def _parse_assignment(where: str, text: str) -> tuple[str, str]:
     return name, value
 
 
-def _parse_host(where: str, text: str) -> tuple[str, str]:
+def _parse_extra_host(where: str, text: str) -> tuple[str, str]:
     """Parse an extra /etc/hosts entry: ``NAME:ADDRESS``, or ``NAME=ADDRESS`` as in compose files.
 
     An IPv6 address may be in brackets.

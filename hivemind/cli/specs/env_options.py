@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.short_forms import parse_key_value
 
 ENV_OPTIONS = (
     click.option(
@@ -45,7 +45,7 @@ def apply_env_flags(
                 raise click.UsageError(f"--env: {text} is not set in this shell; expected KEY=VALUE")
             variables[text] = os.environ[text]
         else:
-            name, value = parse_pair("--env", text)
+            name, value = parse_key_value("--env", text)
             variables[name] = value
     return variables
 

@@ -20,7 +20,7 @@ _MODES: dict[str, dict[str, bool]] = {"": {}, "rw": {}, "ro": {"read_only": True
 _TARGET_KEYS = ("target", "dst", "destination")
 
 
-class _Mount(click.types.StringParamType):
+class _MountOptionType(click.types.StringParamType):
     """The click type of ``--volume``, which converts Docker's ``--mount`` syntax to the short syntax.
 
     For example, ``type=volume,source=data,target=/data,readonly`` becomes ``data:/data:ro``.
@@ -64,7 +64,7 @@ MOUNT_OPTIONS = (
         "--mount",
         "volumes",
         multiple=True,
-        type=_Mount(),
+        type=_MountOptionType(),
         metavar=_VOLUME_FORM,
         help="Mount a named volume, anonymous volume or host path at PATH (repeatable).",
     ),

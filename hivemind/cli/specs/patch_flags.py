@@ -10,7 +10,14 @@ from typing import Any
 import click
 
 from consensus.model.spec_merge import is_keyed_list
-from consensus.model.spec_patch import FieldValue, InvalidPatch, combine_patches, format_patch, name_path, parse_patch
+from consensus.model.spec_patch import (
+    FieldValue,
+    InvalidPatch,
+    combine_patches,
+    format_dotted_path,
+    format_patch,
+    parse_patch,
+)
 from hivemind.cli.specs.app_spec import make_deploy_body
 from hivemind.cli.specs.route_forms import parse_route
 from hivemind.cli.specs.strategy_options import make_strategy_body
@@ -19,7 +26,7 @@ _MERGED_BY_FLAGS = ("health_check", "restart", "autoscale", "image_updates", "lo
 """Fields that a patch replaces entirely but a flag changes only partly, so current values are merged in."""
 
 
-def make_change(
+def make_service_change(
     current: Mapping[str, Any],
     *,
     extends: str | None,
@@ -35,13 +42,13 @@ def make_change(
 
     `current` is the service's running spec, if it has one.
     """
-    patch = _read_spec_flags(current, options) | ({} if schedule is None else {"schedule": schedule})
+    patch = _make_patch_from_spec_flags(current, options) | ({} if schedule is None else {"schedule": schedule})
     entries = _parse_patch_for_flag("the flags", patch)
     entries += (FieldValue(("env", name)) for name in env_rm)
     for name in removals:
-        entries += _parse_patch_for_flag("--remove", _nest(name, None))
+        entries += _parse_patch_for_flag("--remove", _make_nested_patch(name, None))
     for text in fields:
-        entries += _read_field(text)
+        entries += _parse_field_flag(text)
     known = {(each["domain"], each.get("path", "/")): each for each in current.get("routes") or ()}
     routes = [parse_route("--domain", text) for text in domains]
     routes = [known.get((each["domain"], each.get("path", "/")), {}) | each for each in routes]
@@ -53,7 +60,7 @@ def make_change(
     return {key: value for key, value in change.items() if value}
 
 
-def _read_spec_flags(current: Mapping[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+def _make_patch_from_spec_flags(current: Mapping[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     strategy = make_strategy_body(options)
     required = {"name": "-", "image": "-"}
 
@@ -67,7 +74,7 @@ def _read_spec_flags(current: Mapping[str, Any], options: dict[str, Any]) -> dic
     return patch | ({} if strategy is None else {"update_strategy": strategy})
 
 
-def _nest(name: str, value: Any) -> dict[str, Any]:
+def _make_nested_patch(name: str, value: Any) -> dict[str, Any]:
     field, dot, key = name.partition(".")
     return {field.replace("-", "_"): {key: value} if dot else value}
 
@@ -76,10 +83,10 @@ def _parse_patch_for_flag(place: str, patch: Mapping[str, Any]) -> list[FieldVal
     try:
         return parse_patch(patch)
     except InvalidPatch as error:
-        raise click.UsageError(f"{place}: {name_path(error.path)}: {error}") from None
+        raise click.UsageError(f"{place}: {format_dotted_path(error.path)}: {error}") from None
 
 
-def _read_field(text: str) -> list[FieldValue]:
+def _parse_field_flag(text: str) -> list[FieldValue]:
     """Parse ``FIELD=VALUE``.
 
     The value is JSON if the field accepts that, and otherwise a string, as in ``user=1000``.
@@ -90,9 +97,9 @@ def _read_field(text: str) -> list[FieldValue]:
     with suppress(ValueError):
         parsed = json.loads(value)
         if isinstance(parsed, dict | list) and (is_keyed_list(name.partition(".")[0]) or "." not in name):
-            return _parse_patch_for_flag("--field", _nest(name, parsed))
-        return parse_patch(_nest(name, parsed))
-    return _parse_patch_for_flag("--field", _nest(name, value))
+            return _parse_patch_for_flag("--field", _make_nested_patch(name, parsed))
+        return parse_patch(_make_nested_patch(name, parsed))
+    return _parse_patch_for_flag("--field", _make_nested_patch(name, value))
 
 
 def _parse_redirect(text: str) -> dict[str, Any]:

@@ -32,10 +32,10 @@ def expand_routes(body: dict[str, Any]) -> None:
         body["routes"] = [
             parse_route(f"routes[{i}]", each) if isinstance(each, str) else each for i, each in enumerate(routes)
         ]
-        _add_ports(body, body["routes"])
+        _add_missing_route_ports(body, body["routes"])
 
 
-def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
+def apply_domain_flags(body: dict[str, Any], domains: Iterable[str]) -> None:
     """Replace a spec's routes with the ``--domain`` values.
 
     A route that already exists keeps its other settings.
@@ -46,7 +46,7 @@ def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
     routes = [parse_route("--domain", text) for text in domains]
     if routes:
         body["routes"] = [{**known.get((each["domain"], each.get("path", "/")), {}), **each} for each in routes]
-        _add_ports(body, routes)
+        _add_missing_route_ports(body, routes)
         if not body.get("ports"):
             example = f"{routes[0]['domain']}=80"
             raise click.UsageError(
@@ -54,7 +54,7 @@ def add_domains(body: dict[str, Any], domains: Iterable[str]) -> None:
             )
 
 
-def _add_ports(body: dict[str, Any], routes: Iterable[Any]) -> None:
+def _add_missing_route_ports(body: dict[str, Any], routes: Iterable[Any]) -> None:
     """Add to the spec's `ports` any container port that `routes` use but that is not listed yet."""
     ports = body.get("ports") or []
     if not isinstance(ports, list):

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from hivemind.cli.specs.container_options import expand_settings
+from hivemind.cli.specs.container_options import expand_container_short_forms
 from hivemind.cli.specs.mount_forms import expand_mounts
 from hivemind.cli.specs.route_forms import expand_routes
 
@@ -34,7 +34,7 @@ def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
         ]
     expand_routes(body)
     expand_mounts(body)
-    expand_settings(body)
+    expand_container_short_forms(body)
     for field in ("env", "labels"):
         if isinstance(items := body.get(field), list):
             body[field] = dict(_parse_assignments(field, items))
@@ -58,10 +58,10 @@ def _parse_assignments(field: str, items: Iterable[Any]) -> Iterable[tuple[str, 
             if item in os.environ:
                 yield item, os.environ[item]
         else:
-            yield parse_pair(f"{field}[{i}]", str(item))
+            yield parse_key_value(f"{field}[{i}]", str(item))
 
 
-def parse_pair(where: str, text: str) -> tuple[str, str]:
+def parse_key_value(where: str, text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not key or not equals:
         raise click.UsageError(f"{where}: expected KEY=VALUE, got {text!r}")
@@ -78,7 +78,7 @@ def parse_ports(where: str, text: str) -> list[dict[str, Any]]:
     if fields and fields.keys() <= {"published", "target", "protocol"}:
         published = f"{fields['published']}:" if "published" in fields else ""
         text = f"{published}{fields['target']}/{fields.get('protocol', 'tcp')}"
-    return [port | mode for port in _parse_range(where, text)]
+    return [port | mode for port in _parse_port_range(where, text)]
 
 
 def split_port_mode(where: str, text: str) -> tuple[str, dict[str, str]]:
@@ -90,7 +90,7 @@ def split_port_mode(where: str, text: str) -> tuple[str, dict[str, str]]:
     return ",".join(part for part in parts if not part.startswith("mode=")), {"mode": "host"} if "host" in modes else {}
 
 
-def _parse_range(where: str, text: str) -> list[dict[str, Any]]:
+def _parse_port_range(where: str, text: str) -> list[dict[str, Any]]:
     if (ranges := _RANGES.fullmatch(text)) is not None:
         first, last = int(ranges["first"]), int(ranges["last"])
         host, host_end = int(ranges["host"] or 0), int(ranges["host_end"] or 0)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 
-def find_stack(spec: Mapping[str, Any]) -> str | None:
+def find_owning_stack(spec: Mapping[str, Any]) -> str | None:
     """Return the name of the stack that an app or job belongs to, or None."""
     from consensus.model.app_spec import STACK_LABEL
 
@@ -18,8 +18,8 @@ def find_stack(spec: Mapping[str, Any]) -> str | None:
 
 
 def warn_of_manual_change(spec: Mapping[str, Any]) -> None:
-    if stack := find_stack(spec):
-        print_remark(
+    if stack := find_owning_stack(spec):
+        print_note(
             f"note: the next deploy of stack {stack} reverts this change; `hivemind set {spec['name']} -n {stack}` with"
             " the flags of `app update` saves it"
         )

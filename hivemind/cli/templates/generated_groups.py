@@ -30,12 +30,12 @@ class CrudResourceType(NamedTuple):
     columns: Mapping[str, str]
 
 
-def make_group(noun: CrudResourceType) -> click.Group:
+def make_crud_group(noun: CrudResourceType) -> click.Group:
     """Build the command group for a resource type, with `ls`, `info`, `create`, `update` and `delete`."""
     # Imported lazily, because every command imports the list of CRUD resource types, and with it this module.
     from hivemind.cli.connection.session import Session, pass_session
     from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-    from hivemind.cli.templates.verbs import add_list, add_request
+    from hivemind.cli.templates.verbs import add_list_command, add_request
     from hivemind.client.address import path_part
     from hivemind.terminal.printing import show
 
@@ -59,7 +59,7 @@ def make_group(noun: CrudResourceType) -> click.Group:
             session.ask(lambda client: client.put(item_path.format(name=path_part(name)), read_body(file))),
         )
 
-    add_list(group, noun.path, noun.key, noun.columns, f"List {noun.many}.", qualified=False)
+    add_list_command(group, noun.path, noun.key, noun.columns, f"List {noun.many}.", qualified=False)
     add_request(group, "info", "GET", item_path, f"Show {noun.one}.")
     add_request(group, "delete", "DELETE", item_path, f"Delete {noun.one}.")
     return group

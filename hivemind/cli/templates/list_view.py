@@ -18,9 +18,9 @@ from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATE_FORMAT_PREFIXES, OutputFormatType, Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.terminal.printing import format_cell, get_field, show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 from hivemind.terminal.table import escape_controls
-from hivemind.terminal.terminal_text import get_unfiltered
+from hivemind.terminal.terminal_text import get_unfiltered_stream
 
 Row = dict[str, Any]
 
@@ -183,9 +183,9 @@ class ListView(Struct, frozen=True):
             )
 
         found = list(filter(chosen, rows))
-        return found if self.sort_by is None else self._sort(found, self.sort_by)
+        return found if self.sort_by is None else self._sort_rows(found, self.sort_by)
 
-    def _sort(self, rows: list[Row], path: str) -> list[Row]:
+    def _sort_rows(self, rows: list[Row], path: str) -> list[Row]:
         """Sort the rows by the field `path`, which may be in kubectl's form, such as ``{.metadata.name}``."""
         name = path.strip("{}").removeprefix(".").removeprefix("metadata.")
 
@@ -270,29 +270,31 @@ class ListView(Struct, frozen=True):
         if name.lower() == "health" and isinstance(row.get("health"), Mapping):
             return row["health"]["status"]
         name = _DOCKER_FIELDS.get(name.lower(), name)
-        known = {_normalise(header): path for header, path in self.columns.items()}
-        known |= {_normalise(key).removesuffix("s"): key for key in row} | {_normalise(key): key for key in row}
+        known = {_normalise_field_name(header): path for header, path in self.columns.items()}
+        known |= {_normalise_field_name(key).removesuffix("s"): key for key in row} | {
+            _normalise_field_name(key): key for key in row
+        }
         whole, (head, dot, rest) = (
-            known.get(_normalise(name)) or known.get(_normalise(name).removesuffix("s")),
+            known.get(_normalise_field_name(name)) or known.get(_normalise_field_name(name).removesuffix("s")),
             name.partition("."),
         )
         if whole is None:
-            whole = known.get(_DOCKER_COLUMNS.get(_normalise(name), ""))
+            whole = known.get(_DOCKER_COLUMNS.get(_normalise_field_name(name), ""))
         if whole is not None:
             return get_field(row, whole)
-        if dot and (first := known.get(_normalise(head))) is not None:
+        if dot and (first := known.get(_normalise_field_name(head))) is not None:
             return get_field(row, f"{first}.{rest}")
         raise click.UsageError(f"{flag}: there is no field {name!r}; there are {', '.join(row)}")
 
 
-def _explain_empty(session: Session, rows: Sequence[Row]) -> str:
+def _explain_empty_list(session: Session, rows: Sequence[Row]) -> str:
     """Return a message that explains why a list is empty."""
     if rows:
         return f"none of {len(rows)} has these values"
     return "none" if session.namespace is None else f"none in namespace {session.namespace!r}"
 
 
-def _normalise(name: str) -> str:
+def _normalise_field_name(name: str) -> str:
     return re.sub(r"[^a-z0-9.]", "", name.lower())
 
 
@@ -301,23 +303,23 @@ def _matches_glob(value: Any, wanted: str) -> bool:
 
     A mapping's entries match both as ``KEY`` and as ``KEY=VALUE``.
     """
-    return any(fnmatchcase(text, wanted) for text in _list_texts(value))
+    return any(fnmatchcase(text, wanted) for text in _list_matchable_strings(value))
 
 
-def _list_texts(value: Any) -> Iterator[str]:
+def _list_matchable_strings(value: Any) -> Iterator[str]:
     if isinstance(value, Mapping):
         yield from value
         yield from (f"{key}={item}" for key, item in value.items())
     elif isinstance(value, list):
         for item in value:
-            yield from _list_texts(item)
+            yield from _list_matchable_strings(item)
     elif value is None:
         yield ""
     else:
         yield str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def list_options(
+def as_list_command(
     columns: Mapping[str, str],
     *,
     readable: Callable[[Row], Row] = lambda row: row,
@@ -357,7 +359,7 @@ def list_options(
             **options: Any,
         ) -> None:
             del options["all"]  # Only `container ls` reads it, from the context.
-            filters = [*filters, *_translate_selector(field_selector)]
+            filters = [*filters, *_translate_field_selector(field_selector)]
             chosen = columns if choose_columns is None else choose_columns(**options)
             shown = _add_label_column(chosen) if show_labels else chosen
             view = ListView(
@@ -375,11 +377,11 @@ def list_options(
                 fitted.print(session.output, rows)
                 if session.output == "table" and not quiet and template is None and sys.stdout.isatty():
                     found = fitted.filter_rows(rows)
-                    for note in (*(() if found else [_explain_empty(session, rows)]), *notes(found)):
-                        print_remark(escape_controls(note))
+                    for note in (*(() if found else [_explain_empty_list(session, rows)]), *notes(found)):
+                        print_note(escape_controls(note))
 
             if watch:
-                _watch(lambda: read(own, **options), write)
+                _reprint_on_change(lambda: read(own, **options), write)
             else:
                 write(read(own, **options))
 
@@ -388,7 +390,7 @@ def list_options(
     return decorate
 
 
-def _translate_selector(fields: str | None) -> Iterator[str]:
+def _translate_field_selector(fields: str | None) -> Iterator[str]:
     """Translate kubectl's ``status.phase=Running,spec.nodeName=node-1`` to filters."""
     for text in (fields or "").split(",") if fields else ():
         name, _, value = text.replace("==", "=").partition("=")
@@ -405,7 +407,7 @@ def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
     return dict([first, ("LABELS", "labels"), *others])
 
 
-def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
+def _reprint_on_change(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
     import trio
 
     from hivemind.interruptible import run_interruptible
@@ -415,7 +417,7 @@ def _watch(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], N
         while True:
             rows = read()
             if rows != before:
-                click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", get_unfiltered(sys.stdout), nl=False)
+                click.echo(_CLEAR_SCREEN if sys.stdout.isatty() else "", get_unfiltered_stream(sys.stdout), nl=False)
                 write(rows)
             before = rows
             run_interruptible(trio.sleep, _WATCH_INTERVAL_S)

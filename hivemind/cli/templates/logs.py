@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.client.address import path_part
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 from hivemind.terminal.terminal_text import ByteOutput
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def report_assumed_zone(text: str) -> None:
     except ValueError:
         return  # The option's own parser reports the error.
     if moment.tzinfo is None:
-        print_remark(f"The time is {moment.isoformat(' ')} UTC. Append an offset such as +01:00 for another zone.")
+        print_note(f"The time is {moment.isoformat(' ')} UTC. Append an offset such as +01:00 for another zone.")
 
 
 class _LineCountType(click.IntRange):
@@ -91,7 +91,7 @@ _OPTIONS = (
 )
 
 
-def log_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def add_log_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the log flags, which match the parameters of `print_logs`, and the `pass_session` flags to a command."""
 
     @functools.wraps(command)

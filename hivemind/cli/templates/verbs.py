@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.exits import report
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -37,7 +37,7 @@ _NAMESPACED_PATHS = {
 _VERSION_COLUMNS = {"VERSION": "version", "CREATED": "created_at", "CREATED BY": "created_by", "IN USE": "in_use"}
 
 
-def add_list(
+def add_list_command(
     group: click.Group,
     path: str,
     key: str,
@@ -57,7 +57,7 @@ def add_list(
     """
 
     @group.command("ls", help=text)
-    @list_options(columns, readable=row, qualified=qualified)
+    @as_list_command(columns, readable=row, qualified=qualified)
     def ls(session: Session) -> Sequence[Row]:
         return fetch_all_rows(session, path, key)
 
@@ -91,25 +91,25 @@ def add_request(
             values = {variables[0]: value}
             if method != "DELETE" or path not in _NAMESPACED_PATHS:
                 return shown((await request(client, values)).data)
-            from hivemind.cli.connection.namespace_guard import change_in_namespace
+            from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 
-            answer = await change_in_namespace(
+            answer = await run_with_namespace_guard(
                 client, path.format(name=path_part(value)), lambda: request(client, values)
             )
             return shown(answer.data)
 
         if several:
-            run_for_each(session, arguments[variables[0]], one)
+            run_for_each_name(session, arguments[variables[0]], one)
         else:
             show(session.output, shown(session.ask(lambda client: request(client, arguments)).data))
 
-    command = (details_options if name == "info" else pass_session)(send)
+    command = (pass_session_with_name_output if name == "info" else pass_session)(send)
     for argument in reversed(variables):
         command = click.argument(argument, **MULTIPLE_NAMES if several else {})(command)
     group.command(name, help=text)(command)
 
 
-def add_versions(group: click.Group, path: str, text: str) -> None:
+def add_versions_command(group: click.Group, path: str, text: str) -> None:
     """Add a `versions` command to `group`, which lists the stored versions of a resource at `path`."""
 
     @group.command(help=text)
@@ -120,7 +120,7 @@ def add_versions(group: click.Group, path: str, text: str) -> None:
         show(session.output, rows, _VERSION_COLUMNS)
 
 
-def run_for_each(
+def run_for_each_name(
     session: Session,
     names: Sequence[str],
     work: Callable[[AsyncRequests, str], Coroutine[Any, Any, Any]],

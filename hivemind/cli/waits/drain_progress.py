@@ -46,7 +46,7 @@ async def _list_serving_replicas(
     ]
 
 
-async def _wait_for_apps(client: Client, moved: Counter[App], timeout_s: float) -> list[App]:
+async def _wait_for_moved_apps(client: Client, moved: Counter[App], timeout_s: float) -> list[App]:
     """Wait until each app has as many serving replicas as before the drain, or as it now desires.
 
     Returns the apps that still have fewer when the timeout expires.
@@ -97,7 +97,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
         for container in last["remaining"]:
             click.echo(f"  {container['id']}: {container['message']}", err=True)
         sys.exit(ExitCode.GENERAL)
-    if silent := session.run(lambda client: _wait_for_apps(client, moved, max(0.0, end_s - time.monotonic()))):
+    if silent := session.run(lambda client: _wait_for_moved_apps(client, moved, max(0.0, end_s - time.monotonic()))):
         click.echo(f"hivemind: {node_id} is empty, but not all of its apps are serving again", err=True)
         for namespace, name in silent:
             click.echo(f"  `hivemind app info {name} -n {namespace}` says why {name} does not", err=True)

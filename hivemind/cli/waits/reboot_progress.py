@@ -13,7 +13,7 @@ from hivemind.cli.connection.link import Link, list_saved_nodes
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
 from hivemind.terminal.printing import show
-from hivemind.terminal.progress import Bar, show_bar
+from hivemind.terminal.progress import ProgressBar, show_bar
 from hivemind.terminal.remarks import ExitCode, explain_interrupt
 
 RebootRun = dict[str, Any]
@@ -43,7 +43,7 @@ def follow_reboot(session: Session, *, until_end: bool) -> RebootRun | None:
         return replace(session, given_link=link).run(lambda client: _follow(client, run, bar))
 
 
-async def _follow(client: Client, run: RebootRun, bar: Bar) -> RebootRun:
+async def _follow(client: Client, run: RebootRun, bar: ProgressBar) -> RebootRun:
     pause_s, heard_at_s, is_silent = _MIN_POLL_INTERVAL_S, trio.current_time(), False
     while run["status"] == "running":
         bar.update(len(run["rebooted"]), len(run["nodes"]), describe_stage(run))

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from hivemind.client.errors import ApiError, ClientError
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ async def _fetch_waiting_operations(client: AsyncRequests, **filters: str) -> li
         return []
 
 
-async def fetch_waits(client: AsyncRequests, namespace: str | None = None) -> list[str]:
+async def describe_waiting_operations(client: AsyncRequests, namespace: str | None = None) -> list[str]:
     """Return messages that describe the waiting operations in `namespace`, or in all namespaces by default."""
     rows = await (
         _fetch_waiting_operations(client)
@@ -40,16 +40,16 @@ async def fetch_waits(client: AsyncRequests, namespace: str | None = None) -> li
     return [*map(escape_controls, lines[:_MAX_SHOWN]), *[f"and {more} more operations are waiting"] * (more > 0)]
 
 
-def run_reporting_waits(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+def run_showing_blockers(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
     """Run a slow request on the object `name`, and return its result.
 
     While the request is queued behind other operations, print what it is waiting for.
     """
-    return session.run(lambda client: report_waits(client, name, work))
+    return session.run(lambda client: await_showing_blockers(client, name, work))
 
 
-async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
-    """Await `work` while printing what it is queued behind. This is the async form of `run_reporting_waits`."""
+async def await_showing_blockers(client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+    """Await `work` while printing what it is queued behind. This is the async form of `run_showing_blockers`."""
     import trio
 
     async def report() -> None:
@@ -63,7 +63,7 @@ async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRe
                 continue
             for message in sorted({row["message"] for row in rows if bare in row["title"].split()} - printed):
                 printed.add(message)
-                print_remark(escape_controls(message))
+                print_note(escape_controls(message))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(report)

@@ -25,14 +25,14 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import NodeStatus
 from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud.addresses import plan
 from hivemind.cloud.addresses.driver import AddressDriver, Host
-from hivemind.cloud.addresses.hosts import NodeReport, match_hosts
-from hivemind.orchestrator.leading import while_leading
+from hivemind.cloud.addresses.hosts import NodeNetworkReport, match_nodes_to_hosts
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.container_access import GatewayError
@@ -59,7 +59,7 @@ class _NotRecorded(Exception):
 class _AddressHistory:
     """The current leader's in-memory history of one address: its known hosts and failed moves.
 
-    See `plan.decide`.
+    See `plan.decide_address_move`.
     """
 
     def __init__(self) -> None:
@@ -83,11 +83,11 @@ class AddressController:
         raft: RaftView,
         driver: Callable[[CloudProvider], Awaitable[AddressDriver]],
         *,
-        ask: Callable[[str, str], Awaitable[NodeReport]],
+        ask: Callable[[str, str], Awaitable[NodeNetworkReport]],
         now_s: Callable[[], float],
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer)
+        self._try = partial(try_propose, proposer)
         self._raft = raft
         self._driver = driver
         self._ask = ask
@@ -97,7 +97,7 @@ class AddressController:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, self._lead)
+        await run_while_leader(self._raft, self._lead)
 
     async def check(self, row: FloatingAddress) -> None:
         """Raise CloudError unless the account owns the address, no foreign machine uses it, and a node can take it."""
@@ -105,7 +105,7 @@ class AddressController:
             survey = await self._inspect_address(row, await self._open(row))
         except CloudMissing as error:
             raise CloudRefusal(f"address: {error}") from error
-        if reason := plan.explain_refusal(self._fsm.state, row, survey):
+        if reason := plan.explain_unusable_address(self._fsm.state, row, survey):
             raise CloudRefusal(f"address: {reason}")
 
     async def _lead(self, _term: int) -> None:
@@ -113,13 +113,13 @@ class AddressController:
             workers = Workers(nursery)
             while True:
                 # This wait can last months, so hold only the relevant tables in memory rather than a whole State.
-                inputs = _select_inputs(self._fsm.state)
+                inputs = _select_watched_tables(self._fsm.state)
                 await self._update_workers(self._fsm.state, workers)
                 await self._fsm.wait_for_change(**inputs)
 
     async def _update_workers(self, state: State, workers: Workers) -> None:
         """Run a worker for each managed address, and resolve the alerts of all other addresses."""
-        rows = list(filter(_is_managed, state.addresses.values()))
+        rows = list(filter(_is_active_cloud_address, state.addresses.values()))
         workers.update(
             {
                 (row.address, row.created_at_s): (
@@ -146,7 +146,9 @@ class AddressController:
                 continue
             except CloudError as error:
                 log.warning("floating_address_waits", address=address, reason=str(error))
-                decision = plan.Decision(problem=str(error), is_served=self._rate_holder(address) < plan.Fitness.DOWN)
+                decision = plan.AddressDecision(
+                    problem=str(error), is_served=self._rate_holder_fitness(address) < plan.Fitness.DOWN
+                )
                 least_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
             # Alert only on the second problem in a row, because single provider failures are common.
             if had_problem or not decision.problem:
@@ -155,12 +157,12 @@ class AddressController:
                 pauses.reset()
             had_problem = bool(decision.problem)
             pause_s = pauses.next_s()
-            if had_problem and not (decision.is_served and self._rate_holder(address) is plan.Fitness.FIT):
+            if had_problem and not (decision.is_served and self._rate_holder_fitness(address) is plan.Fitness.FIT):
                 pause_s = min(pause_s, MAX_RETRY_PAUSE_S)
             if await self._wait(row, seen, max(pause_s, least_s)):
                 pauses.reset()
 
-    async def _run_round(self, row: FloatingAddress, memory: _AddressHistory) -> plan.Decision:
+    async def _run_round(self, row: FloatingAddress, memory: _AddressHistory) -> plan.AddressDecision:
         """Inspect one address, move it if needed, and return the decision, updated with the move's result.
 
         Raises CloudError or _NotRecorded.
@@ -174,7 +176,7 @@ class AddressController:
             if row.address not in state.addresses:
                 raise _NotRecorded
             row = state.addresses[row.address]
-            decision = plan.decide(
+            decision = plan.decide_address_move(
                 state, row, survey, self._now_s(), own_hosts=memory.own_hosts, failures=memory.failures
             )
             if decision.holder is not None:
@@ -187,7 +189,7 @@ class AddressController:
         memory.own_hosts.add(host.id)
         try:
             await driver.assign_address(survey.address, host)
-            await _wait_for_arrival(driver, row.address, host)
+            await _wait_until_assigned(driver, row.address, host)
         except CloudError as error:
             # Even a "retry later" error may be specific to this machine, so the next round prefers another.
             memory.failures[decision.target] += 1
@@ -195,7 +197,7 @@ class AddressController:
             raise CloudAway(f"it did not move to {decision.target}: {error}", retry_after_s=pause_s) from error
         await self._record(row.address, decision.target, None)
         log.info("floating_address_moved", address=row.address, node=decision.target, machine=host.id)
-        return plan.Decision(holder=decision.target, target=decision.target, is_served=True)
+        return plan.AddressDecision(holder=decision.target, target=decision.target, is_served=True)
 
     async def _open(self, row: FloatingAddress) -> AddressDriver:
         provider = self._fsm.state.cloud_providers.get(row.provider or "")
@@ -208,7 +210,7 @@ class AddressController:
 
         The nodes are queried first, so that the provider's data is as fresh as possible.
         """
-        reports: dict[str, NodeReport] = {}
+        reports: dict[str, NodeNetworkReport] = {}
 
         async def ask(node_id: str) -> None:
             try:
@@ -224,7 +226,7 @@ class AddressController:
         hosts = await driver.list_hosts(address)
         return plan.AddressInventory(
             address=address,
-            machines=match_hosts(self._fsm.state, row.provider or "", hosts, reports),
+            machines=match_nodes_to_hosts(self._fsm.state, row.provider or "", hosts, reports),
             reports=reports,
             holder=next((host for host in hosts if host.id == address.host_id), None),
         )
@@ -250,7 +252,7 @@ class AddressController:
         }
         return nodes, state.cloud_providers.get(row.provider or "")
 
-    def _rate_holder(self, address: str) -> plan.Fitness:
+    def _rate_holder_fitness(self, address: str) -> plan.Fitness:
         state = self._fsm.state
         row = state.addresses.get(address)
         if row is None or row.assigned_to is None:
@@ -267,11 +269,11 @@ class AddressController:
         if not (await self._try(AssignAddress(address, assigned_to, wanted_at))).is_accepted:
             raise _NotRecorded
 
-    async def _update_alert(self, address: str, decision: plan.Decision) -> None:
+    async def _update_alert(self, address: str, decision: plan.AddressDecision) -> None:
         severity = Severity.WARNING if decision.is_served else Severity.CRITICAL
         problem = Problem(severity, f"address/{address}", f"floating address {address}: {decision.problem}")
         wanted = problem if decision.problem and address in self._fsm.state.addresses else None
-        raised = self._fsm.state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(address))
+        raised = self._fsm.state.alerts.get(AlertKind.ADDRESS_STUCK.get_lifecycle_id(address))
         if wanted and raised and raised.severity is not severity:
             # `reconcile_alert` would leave the alert critical although the outage is over.
             await self._try(ResolveAlert(raised.id))
@@ -279,7 +281,7 @@ class AddressController:
             await self._try(command)
 
 
-async def _wait_for_arrival(driver: AddressDriver, address: str, host: Host) -> None:
+async def _wait_until_assigned(driver: AddressDriver, address: str, host: Host) -> None:
     """Poll until the provider shows the address assigned to `host`. Raises CloudError on timeout or failure."""
     deadline = trio.current_time() + MOVE_TIMEOUT_S
     while (found := await driver.find_address(address)).host_id != host.id or found.is_moving:
@@ -288,10 +290,10 @@ async def _wait_for_arrival(driver: AddressDriver, address: str, host: Host) -> 
         await trio.sleep(_POLL_INTERVAL_S)
 
 
-def _is_managed(row: FloatingAddress) -> bool:
+def _is_active_cloud_address(row: FloatingAddress) -> bool:
     return row.provider is not None and not row.suspended
 
 
-def _select_inputs(state: State) -> dict[str, object]:
+def _select_watched_tables(state: State) -> dict[str, object]:
     """Return the state tables whose changes affect floating addresses, by table name."""
     return state.select("addresses", "alerts", *(("nodes", "cloud_providers") if state.addresses else ()))

@@ -16,7 +16,7 @@ from consensus.store.state import State
 from hivemind.cloud.addresses.driver import Host
 
 
-class NodeReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NodeNetworkReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A node's report to the leader about its network, for one floating address.
 
     Attributes:
@@ -31,8 +31,8 @@ class NodeReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     problem: str = ""
 
 
-def match_hosts(
-    state: State, provider: str, hosts: Sequence[Host], reports: Mapping[str, NodeReport]
+def match_nodes_to_hosts(
+    state: State, provider: str, hosts: Sequence[Host], reports: Mapping[str, NodeNetworkReport]
 ) -> dict[str, Host]:
     """Map node IDs to their machines. A node that matches no machine, or several, is omitted.
 
@@ -59,7 +59,7 @@ def match_hosts(
         if machine.spec.provider == provider and machine.node_id in state.nodes and machine.instance_id in by_id
     }
     for node in state.nodes.values():
-        report = reports.get(node.id, NodeReport())
+        report = reports.get(node.id, NodeNetworkReport())
         found = {by_mac[mac] for mac in report.macs if mac in by_mac}
         found = found or find_owners([node.facts.address, *report.addresses])
         if len(found) == 1:

@@ -21,14 +21,14 @@ from consensus import durable
 from consensus.model.address import FloatingAddress
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.cloud.addresses.hosts import NodeReport
+from hivemind.cloud.addresses.hosts import NodeNetworkReport
 from runtime.addresses import kernel
 from runtime.addresses.probe import read_links
 from runtime.peers.nodes import Service
 
 log = structlog.get_logger()
-REPORT = Service("address.report", str, NodeReport, 2.0)
-"""The peer service that returns a node's `NodeReport` for a floating address, even an unregistered one.
+REPORT = Service("address.report", str, NodeNetworkReport, 2.0)
+"""The peer service that returns a node's `NodeNetworkReport` for a floating address, even an unregistered one.
 
 Before it responds, the node re-adds any addresses that are missing from its interfaces.
 """
@@ -61,7 +61,7 @@ class LocalAddresses:
     async def run(self) -> None:
         """Apply changes in the replicated state to the interfaces, until cancelled."""
         # Restore the recorded addresses first: after a reboot, the holder must serve even if the cluster has no leader.
-        await self._update(is_current=False)
+        await self._sync_interface_addresses(is_current=False)
         await self._caught_up()
         wanted, look_at_s = None, math.inf
         try:
@@ -70,30 +70,30 @@ class LocalAddresses:
                 now = list_local_addresses(self._fsm.state, self._node_id)
                 if wanted != now or trio.current_time() >= look_at_s:
                     wanted, look_at_s = now, trio.current_time() + POLL_INTERVAL_S if now else math.inf
-                    await self._update()
+                    await self._sync_interface_addresses()
                 with trio.move_on_at(look_at_s):
                     await self._fsm.wait_for_change(**inputs)
         finally:
             # A leaving node's daemon exits as soon as the node is removed from the state, so clean up now.
             if self._node_id not in self._fsm.state.nodes:
                 with trio.CancelScope(shield=True):
-                    await self._update()
+                    await self._sync_interface_addresses()
 
-    async def report(self, address: str) -> NodeReport:
+    async def report(self, address: str) -> NodeNetworkReport:
         """Return this node's report for a floating address. This is the handler of the `REPORT` peer service."""
-        await self._update()
+        await self._sync_interface_addresses()
         problem = self._problems.get(address, "")
         if self._bind.is_loopback:
-            return NodeReport(problem=problem)
+            return NodeNetworkReport(problem=problem)
         links = await trio.to_thread.run_sync(read_links)
-        return NodeReport(
+        return NodeNetworkReport(
             addresses=tuple(str(each.ip) for link in links if link.name != kernel.LOOPBACK for each in link.addresses),
             macs=tuple(link.mac.hex(":") for link in links if link.mac),
             bound_to="" if self._bind.is_unspecified else str(self._bind),
             problem=problem,
         )
 
-    async def _update(self, *, is_current: bool = True) -> None:
+    async def _sync_interface_addresses(self, *, is_current: bool = True) -> None:
         """Add and remove addresses to match the state.
 
         If `is_current` is False, only restore the recorded addresses.
@@ -116,12 +116,12 @@ def list_local_addresses(state: State, node_id: str) -> dict[str, str]:
     return {
         row.address: row.interface or kernel.LOOPBACK
         for row in state.addresses.values()
-        if node is not None and _arrives_untranslated(state, row)
+        if node is not None and _is_delivered_without_nat(state, row)
         if node_id in (row.assigned_to, row.wanted_at) or row.node_selector.items() <= node.all_labels.items()
     }
 
 
-def _arrives_untranslated(state: State, row: FloatingAddress) -> bool:
+def _is_delivered_without_nat(state: State, row: FloatingAddress) -> bool:
     """Return whether the provider delivers the address's packets without NAT.
 
     AWS and DigitalOcean translate IPv4 to a private address that the machine already has.

@@ -14,10 +14,10 @@ from msgspec import Struct
 from consensus.model.address import FloatingAddress
 from consensus.model.network import in_ranges
 from consensus.model.node import ConditionKind, Node, NodeStatus
-from consensus.queries.network.addresses import is_preferred_holder, list_candidates
+from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
 from consensus.store.state import State
 from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.addresses.hosts import NodeReport
+from hivemind.cloud.addresses.hosts import NodeNetworkReport
 
 RESTART_GRACE_S = 10.0
 """How long a node keeps its addresses while its daemon restarts. After that, its machine is probably rebooting."""
@@ -44,11 +44,11 @@ class AddressInventory(Struct, frozen=True, kw_only=True):
 
     address: ProviderAddress
     machines: Mapping[str, Host]
-    reports: Mapping[str, NodeReport]
+    reports: Mapping[str, NodeNetworkReport]
     holder: Host | None = None
 
 
-class Decision(Struct, frozen=True, kw_only=True):
+class AddressDecision(Struct, frozen=True, kw_only=True):
     """The next step for an address.
 
     Attributes:
@@ -64,7 +64,7 @@ class Decision(Struct, frozen=True, kw_only=True):
     is_served: bool = False
 
 
-def decide(
+def decide_address_move(
     state: State,
     row: FloatingAddress,
     survey: AddressInventory,
@@ -72,7 +72,7 @@ def decide(
     *,
     own_hosts: Collection[str] = (),
     failures: Mapping[str, int] | None = None,
-) -> Decision:
+) -> AddressDecision:
     """Decide whether and where to move an address.
 
     Args:
@@ -80,18 +80,18 @@ def decide(
         own_hosts: the IDs of cluster machines that this leader has seen holding the address, or has moved it to.
         failures: the number of failed moves, by target node ID.
     """
-    holder = _find_holder(state, row, survey, own_hosts)
+    holder = _find_holder_node(state, row, survey, own_hosts)
     if holder is None and (stranger := _describe_foreign_holder(survey, own_hosts)):
-        return Decision(
+        return AddressDecision(
             problem=f"it is assigned to {stranger}; unassign it at the provider, so that a node can take it"
         )
     fitness = Fitness.DOWN
-    if holder is not None and not survey.reports.get(holder, NodeReport()).problem:
+    if holder is not None and not survey.reports.get(holder, NodeNetworkReport()).problem:
         fitness = rate_fitness(row, state.nodes[holder], wall_s)
     is_served = fitness is not Fitness.DOWN
 
-    others = [node for node in list_candidates(state, row) if node.id != holder]
-    obstacles = {node.id: _find_blocker(state, row, survey, node) for node in others}
+    others = [node for node in list_candidate_nodes(state, row) if node.id != holder]
+    obstacles = {node.id: _find_move_blocker(state, row, survey, node) for node in others}
     able = [node for node in others if not obstacles[node.id]]
     if better := [node for node in able if rate_fitness(row, node, wall_s) < fitness]:
         failed = failures or {}
@@ -99,18 +99,18 @@ def decide(
         target = min(
             better, key=lambda node: (failed.get(node.id, 0), rate_fitness(row, node, wall_s), node.id != row.wanted_at)
         )
-        return Decision(holder=holder, target=target.id, is_served=is_served)
+        return AddressDecision(holder=holder, target=target.id, is_served=is_served)
     if not is_served:
-        own = survey.reports.get(holder or "", NodeReport()).problem
+        own = survey.reports.get(holder or "", NodeNetworkReport()).problem
         reasons = {holder: own, **obstacles} if holder and own else obstacles
-        return Decision(holder=holder, problem=f"no node can take it: {_join_reasons(reasons)}")
+        return AddressDecision(holder=holder, problem=f"no node can take it: {_join_reasons(reasons)}")
     # Unreachable nodes have their own alerts.
     ready = {node.id: obstacles[node.id] for node in others if node.status is NodeStatus.READY}
     problem = f"no other node could take it from {holder}: {_join_reasons(ready)}" if ready and not able else ""
-    return Decision(holder=holder, problem=problem, is_served=True)
+    return AddressDecision(holder=holder, problem=problem, is_served=True)
 
 
-def explain_refusal(state: State, row: FloatingAddress, survey: AddressInventory) -> str:
+def explain_unusable_address(state: State, row: FloatingAddress, survey: AddressInventory) -> str:
     """Return why the cluster cannot adopt the address, or "" if it can."""
     network, host_id = survey.address.network, survey.address.host_id
     for other in _list_other_addresses(state, row):
@@ -118,16 +118,16 @@ def explain_refusal(state: State, row: FloatingAddress, survey: AddressInventory
             return f"expected an address outside of {network}, which moves as a whole with {other.address}"
     if host_id and all(host.id != host_id for host in survey.machines.values()):
         return (
-            f"expected an unused address, but {row.address} is assigned to {_name_holder(survey)};"
+            f"expected an unused address, but {row.address} is assigned to {_describe_unknown_holder(survey)};"
             " unassign it at the provider first"
         )
-    obstacles = {node.id: _find_blocker(state, row, survey, node) for node in list_candidates(state, row)}
+    obstacles = {node.id: _find_move_blocker(state, row, survey, node) for node in list_candidate_nodes(state, row)}
     return f"no node can take {row.address}: {_join_reasons(obstacles)}" if all(obstacles.values()) else ""
 
 
 def rate_fitness(row: FloatingAddress, node: Node, wall_s: float) -> Fitness:
     """Return the node's fitness, based only on the replicated state. `wall_s` is the Unix time."""
-    if not node.holds_tasks or wall_s >= compute_restart_end_s(node):
+    if not node.has_live_tasks or wall_s >= compute_restart_end_s(node):
         return Fitness.DOWN
     if node.condition(ConditionKind.DOMAINS_CLOSED) or not row.node_selector.items() <= node.all_labels.items():
         return Fitness.IMPAIRED
@@ -139,7 +139,7 @@ def compute_restart_end_s(node: Node) -> float:
     return node.status_since_s + RESTART_GRACE_S if node.status is NodeStatus.RESTARTING else math.inf
 
 
-def _find_holder(
+def _find_holder_node(
     state: State, row: FloatingAddress, survey: AddressInventory, own_hosts: Collection[str]
 ) -> str | None:
     host_id = survey.address.host_id
@@ -162,15 +162,15 @@ def _find_holder(
 def _describe_foreign_holder(survey: AddressInventory, own_hosts: Collection[str]) -> str:
     """Describe the machine outside the cluster that holds the address and may be using it, or return ""."""
     is_abandoned = survey.address.host_id in ("", *own_hosts) or (survey.holder and survey.holder.is_stopped)
-    return "" if is_abandoned else _name_holder(survey)
+    return "" if is_abandoned else _describe_unknown_holder(survey)
 
 
-def _name_holder(survey: AddressInventory) -> str:
+def _describe_unknown_holder(survey: AddressInventory) -> str:
     host_id, name = survey.address.host_id, "" if survey.holder is None else survey.holder.name
     return f"{f'{name} ({host_id})' if name else host_id}, which is not known as a node of this cluster"
 
 
-def _find_blocker(state: State, row: FloatingAddress, survey: AddressInventory, node: Node) -> str:
+def _find_move_blocker(state: State, row: FloatingAddress, survey: AddressInventory, node: Node) -> str:
     """Return why the address cannot move to the node, or "" if it can."""
     if node.status is not NodeStatus.READY:
         return f"its status is {node.status}"

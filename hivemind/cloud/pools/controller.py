@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from api.interfaces.cloud_instance import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from consensus.queries.nodes.machine_request import UnreachableCluster, make_machine_request
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.cloud.pools.plan import Plan, PlannerInputs, PlannerMemory, make_plan
-from hivemind.orchestrator.leading import while_leading
+from hivemind.cloud.pools.plan import AutoscalingPlan, PlannerInputs, PlannerMemory, make_plan
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.error_boundary import leave_out_failing
@@ -60,7 +60,7 @@ class NodePoolController:
         now_s: Callable[[], float],
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer)
+        self._try = partial(try_propose, proposer)
         self._raft = raft
         self._types = types
         self._key = key
@@ -70,7 +70,7 @@ class NodePoolController:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, self._lead)
+        await run_while_leader(self._raft, self._lead)
 
     async def _lead(self, _term: int) -> None:
         memory, offers = PlannerMemory(), _InstanceTypeCache(self._types)
@@ -87,10 +87,10 @@ class NodePoolController:
             with trio.move_on_after(POLL_INTERVAL_S if pools else float("inf")):
                 await self._fsm.wait_for_change(node_pools=pools)
 
-    async def _plan(self, known: PlannerInputs, memory: PlannerMemory) -> Plan:
+    async def _plan(self, known: PlannerInputs, memory: PlannerMemory) -> AutoscalingPlan:
         state, now_s = self._fsm.state, self._now_s()
 
-        def plan_for(pools: Sequence[str]) -> Plan:
+        def plan_for(pools: Sequence[str]) -> AutoscalingPlan:
             chosen = Map({name: state.node_pools[name] for name in pools})
             return make_plan(replace(state, node_pools=chosen), known, memory, now_s)
 
@@ -100,7 +100,7 @@ class NodePoolController:
             leave_out_failing, "node pool", state.node_pools, plan_for, abandon_on_cancel=True
         )
 
-    async def _execute(self, plan: Plan) -> None:
+    async def _execute(self, plan: AutoscalingPlan) -> None:
         for command in plan.commands:
             await self._try(command)
         now_s = self._now_s()

@@ -48,7 +48,7 @@ class PoolBackoff(Struct, frozen=True, kw_only=True):
     overcome: tuple[str, ...] = ()
 
 
-def evaluate_failures(state: State, machines: list[CloudMachine], now_s: float) -> PoolBackoff:
+def compute_pool_backoff(state: State, machines: list[CloudMachine], now_s: float) -> PoolBackoff:
     """Compute the backoff state from `machines`, which must be all machines of the pool."""
     failed = [each for each in machines if each.failed or each.phase is MachinePhase.FAILED]
     overcome = [each for each in failed if any(_clears_failure(state, other, each, now_s) for other in machines)]

@@ -27,7 +27,7 @@ make the pool create useless machines.
 """
 
 
-def estimate_facts(state: State, provider: str, instance_type: str, types: Types) -> NodeFacts | None:
+def estimate_node_facts(state: State, provider: str, instance_type: str, types: Types) -> NodeFacts | None:
     """Estimate the node facts, such as CPU and memory, of an instance type. Return None if they are unknown.
 
     The sources, in order: an existing node of this type, a pool's record of an earlier node, and the provider's data.
@@ -72,9 +72,9 @@ def strip_node_specific_facts(facts: NodeFacts) -> NodeFacts:
     )
 
 
-def new_node(state: State, machine: CloudMachine, types: Types) -> Node | None:
+def simulate_node(state: State, machine: CloudMachine, types: Types) -> Node | None:
     """Return a simulated node for `machine`, or None if its capacity is unknown."""
-    facts = estimate_facts(state, machine.spec.provider, machine.spec.instance_type, types)
+    facts = estimate_node_facts(state, machine.spec.provider, machine.spec.instance_type, types)
     if facts is None:
         return None
     return Node(
@@ -93,7 +93,7 @@ def list_expected_nodes(state: State, types: Types) -> Iterator[Node]:
     """Yield simulated nodes for the machines that have not joined yet."""
     for _, machine in sorted(state.cloud_machines.items()):
         if machine.counts and machine.joining is not None and not machine.node_id:
-            node = new_node(state, machine, types)
+            node = simulate_node(state, machine, types)
             if node is not None:
                 yield node
 
@@ -109,4 +109,4 @@ def simulate_new_nodes(state: State, pool: NodePool, types: Types, first: int, c
         )
         for number in range(first, first + count)
     ]
-    return [node for machine in machines if (node := new_node(state, machine, types)) is not None]
+    return [node for machine in machines if (node := simulate_node(state, machine, types)) is not None]

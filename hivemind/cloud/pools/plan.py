@@ -23,9 +23,9 @@ from hivemind.cloud.pools.node_estimates import Types
 from hivemind.cloud.pools.scale_down import (
     ScaleDownSimulation,
     describe_data_at_risk,
-    explain_why_kept,
+    explain_why_node_is_kept,
     has_running_jobs,
-    keeps_majority,
+    keeps_raft_majority,
 )
 from hivemind.cloud.pools.scale_up import UnplacedTasks
 from hivemind.orchestrator.nodes import mass_loss
@@ -70,7 +70,7 @@ class PlannerMemory(Struct, frozen=True, kw_only=True):
     gone_since: Mapping[str, float] = {}
 
 
-class Plan(Struct, frozen=True, kw_only=True):
+class AutoscalingPlan(Struct, frozen=True, kw_only=True):
     """The planner's result. `creations` is the number of machines to create, by pool name."""
 
     creations: Mapping[str, int] = {}
@@ -78,14 +78,14 @@ class Plan(Struct, frozen=True, kw_only=True):
     memory: PlannerMemory = PlannerMemory()
 
 
-def make_plan(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: float) -> Plan:
+def make_plan(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: float) -> AutoscalingPlan:
     """Plan the next changes to all node pools. `now_s` is the Unix time."""
     if mass_loss.pauses_rescheduling(state):
         # Many nodes are lost at once. They will probably return, and the data about the others may be wrong.
-        return Plan()
+        return AutoscalingPlan()
     pools = [_PoolPlanner(state, known, pool, now_s) for _, pool in sorted(state.node_pools.items())]
     pools.sort(key=lambda pool: (pool.price or math.inf, pool.row.name))
-    gone = _replace_lost(state, pools, memory, now_s)
+    gone = _plan_lost_machine_deletion(state, pools, memory, now_s)
     waiting = UnplacedTasks(state, node_estimates.list_expected_nodes(state, known.types), now_s) if pools else None
     for pool in pools:
         assert waiting is not None
@@ -93,11 +93,11 @@ def make_plan(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: 
             pool.grow(waiting)
     spare: Mapping[str, float] = {}
     if any(pool.surplus for pool in pools):
-        spare = _shrink(state, known, pools, memory, now_s)
+        spare = _plan_scale_down(state, known, pools, memory, now_s)
     commands = [command for pool in pools for command in pool.commands]
     problems = {pool.row.name: pool.problem for pool in pools if pool.problem is not None}
-    commands += _alerts(state, problems, now_s)
-    return Plan(
+    commands += _plan_pool_alerts(state, problems, now_s)
+    return AutoscalingPlan(
         creations={pool.row.name: pool.creates for pool in pools if pool.creates},
         commands=[*commands, *(report for pool in pools if (report := pool.news()) is not None)],
         memory=PlannerMemory(spare_since=spare, gone_since=gone),
@@ -125,7 +125,7 @@ class _PoolPlanner:
         self.present = [each for each in self.machines if each.counts]
         self.count = len(self.present)
         self.joining = sum(not each.node_id for each in self.present)
-        self._trials = failure_backoff.evaluate_failures(state, self.machines, now_s)
+        self._trials = failure_backoff.compute_pool_backoff(state, self.machines, now_s)
         self._offer = known.types.get((row.provider, row.instance_type))
         self._reported = state.pool_reports.get(row.name)
         if self._reported is not None and self._reported.instance_type != row.instance_type:
@@ -175,12 +175,12 @@ class _PoolPlanner:
         room = max(0, most - self.count)
         missing = max(0, self.row.min - self.count)
         least = min(missing, room)
-        obstacle = self._find_blocker()
+        obstacle = self._find_creation_blocker()
         if not obstacle:
             waiting.add_expected_nodes(self._simulate_new_nodes(0, least))
         helped, more = waiting.estimate_benefit(self._simulate_new_nodes(least, max(1, room - least)))
         self.lacks = helped > 0
-        lacking = f"{_format_containers_lacking(helped)} a place that a machine would give" if helped else ""
+        lacking = f"{_format_unplaced_count(helped)} a place that a machine would give" if helped else ""
         if not missing and not helped:
             if waiting.left and not self._simulate_new_nodes(0, 1):
                 self.reasons.append(f"the size of {self.row.instance_type} is unknown{self._explain_missing_offer()}")
@@ -218,7 +218,7 @@ class _PoolPlanner:
                 )
         return row.max, f"max is {row.max}"
 
-    def _find_blocker(self) -> str:
+    def _find_creation_blocker(self) -> str:
         """Return why no machine can be created now, or "" if one can."""
         if self.row.monthly_cost_limit is not None and self.price is None:
             return f"the price of {self.row.instance_type} is unknown{self._explain_missing_offer()}"
@@ -243,7 +243,7 @@ class _PoolPlanner:
     def news(self) -> ReportNodePool | None:
         """Return a command that records the pool's status, or None if the status is unchanged."""
         row = self.row
-        facts = node_estimates.estimate_facts(self._state, row.provider, row.instance_type, {})
+        facts = node_estimates.estimate_node_facts(self._state, row.provider, row.instance_type, {})
         new = NodePoolReport(
             name=row.name,
             message="; ".join((*self.doings, *self.reasons)),
@@ -260,14 +260,16 @@ def _format_machine_count(count: int) -> str:
     return f"{count} machine{'' if count == 1 else 's'}"
 
 
-def _format_containers_lacking(count: int) -> str:
+def _format_unplaced_count(count: int) -> str:
     return "1 container lacks" if count == 1 else f"{count} containers lack"
 
 
 # -- lost machines
 
 
-def _replace_lost(state: State, pools: list[_PoolPlanner], memory: PlannerMemory, now_s: float) -> dict[str, float]:
+def _plan_lost_machine_deletion(
+    state: State, pools: list[_PoolPlanner], memory: PlannerMemory, now_s: float
+) -> dict[str, float]:
     """Plan the deletion of machines whose nodes are permanently lost. Scale-up replaces them as needed.
 
     Returns the new `PlannerMemory.gone_since`, for the machines whose nodes are no longer cluster members.
@@ -299,7 +301,7 @@ def _replace_lost(state: State, pools: list[_PoolPlanner], memory: PlannerMemory
 # -- scale-down
 
 
-def _shrink(
+def _plan_scale_down(
     state: State, known: PlannerInputs, pools: list[_PoolPlanner], memory: PlannerMemory, now_s: float
 ) -> dict[str, float]:
     """Plan the deletion of machines that have been unneeded for `remove_after`.
@@ -322,11 +324,11 @@ def _shrink(
         if not surplus[pool.row.name]:
             continue
         tried += 1
-        if kept := explain_why_kept(state, node, rest.leaving):
+        if kept := explain_why_node_is_kept(state, node, rest.leaving):
             pool.doings.append(f"keeps {machine.name}: {kept}")
         elif has_running_jobs(state, node.id):
             continue
-        elif keeps_majority(state, known.voters, {*rest.leaving, node.id}) and rest.try_remove_node(node.id):
+        elif keeps_raft_majority(state, known.voters, {*rest.leaving, node.id}) and rest.try_remove_node(node.id):
             surplus[pool.row.name] -= 1
             since_s = spare[machine.name] = memory.spare_since.get(machine.name, now_s)
             if now_s - since_s >= pool.row.remove_after_s and under_way < most:
@@ -355,6 +357,6 @@ def _list_removal_candidates(
     return ((pool, machine, node) for *_, pool, machine, node in found if not node.draining)
 
 
-def _alerts(state: State, problems: Mapping[str, Problem], now_s: float) -> Iterator[AnyCommand]:
+def _plan_pool_alerts(state: State, problems: Mapping[str, Problem], now_s: float) -> Iterator[AnyCommand]:
     kind = AlertKind.NODE_POOL
     return reconcile_alerts(state, [kind], {(kind, name): problem for name, problem in problems.items()}, now_s)

@@ -15,18 +15,18 @@ from consensus.commands import PlaceTasks, RemoveNode, SetMaintenance
 from consensus.log.entry import CommandId
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.nodes.drain import count_available, is_held
+from consensus.queries.nodes.drain import count_serving_replicas, is_held
 from consensus.queries.volumes.update_snapshots import is_in_use
 from consensus.queries.volumes.volume_groups import merge_policies
-from consensus.queries.volumes.volume_moves import follows_drain, list_last_copies
+from consensus.queries.volumes.volume_moves import list_last_copy_blockers, moves_on_drain
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.snapshot import build_scheduler_snapshot, list_pending_tasks
 from hivemind.orchestrator.volumes.groups import MountLayout
-from hivemind.orchestrator.volumes.handovers import explain_unavailable, list_free_hosts, list_targets
-from runtime.registry.garbage_collection import sole_copies
+from hivemind.orchestrator.volumes.handovers import explain_min_available_block, list_free_hosts, list_targets
+from runtime.registry.garbage_collection import list_images_only_on_node
 
 MAX_CPU_UTILISATION = 0.8
 """The maximum CPU utilisation that the remaining nodes may have after a removal, based on current usage.
@@ -45,7 +45,10 @@ def describe_data_at_risk(
     """
     if volumes := describe_volumes_at_risk(state, node_id, moving):
         return volumes
-    return next((f"it has the only copy of image {row.name}" for row, _ in sole_copies(state, node_id, leaving)), "")
+    return next(
+        (f"it has the only copy of image {row.name}" for row, _ in list_images_only_on_node(state, node_id, leaving)),
+        "",
+    )
 
 
 def describe_volumes_at_risk(state: State, node_id: str, moving: Collection[str] = ()) -> str:
@@ -60,34 +63,34 @@ def describe_volumes_at_risk(state: State, node_id: str, moving: Collection[str]
     volumes = sorted((bound | {copy.volume for copy in copies}).difference(automatic, moving))
     if volumes:
         return f"it has the data of volume {', '.join(volumes[:3])}"
-    for hold in list_last_copies(state, node_id):
+    for hold in list_last_copy_blockers(state, node_id):
         return f"it has a replica of volume {hold.volume}, whose writer is lost"
     kept = sorted(key for key, copy in state.kept_copies.items() if copy.node_id == node_id)
     return f"it has kept copy {', '.join(kept[:3])}" if kept else ""
 
 
-def explain_why_kept(state: State, node: Node, leaving: Collection[str]) -> str:
+def explain_why_node_is_kept(state: State, node: Node, leaving: Collection[str]) -> str:
     """Return why a node must not be removed, such as maintenance or data loss, or "" if it may be.
 
     `leaving` lists the IDs of nodes that are removed before it.
     """
     if node.maintenance and not node.draining:
         return "its node is in maintenance"
-    groups = _list_groups(state, node.id)
+    groups = _list_node_volume_groups(state, node.id)
     moving = [
-        name for group in groups if group.writer == node.id and follows_drain(state, group) for name in group.keys
+        name for group in groups if group.writer == node.id and moves_on_drain(state, group) for name in group.keys
     ]
     if data := describe_data_at_risk(state, node.id, leaving, moving):
         return data
-    return next(filter(None, (_explain_need(state, group, leaving) for group in groups)), "")
+    return next(filter(None, (_explain_group_needs_node(state, group, leaving) for group in groups)), "")
 
 
-def _list_groups(state: State, node_id: str) -> list[VolumeGroup]:
+def _list_node_volume_groups(state: State, node_id: str) -> list[VolumeGroup]:
     """Return the volume groups for which the node is the writer or a mirror."""
     return [group for _, group in sorted(state.volume_groups.items()) if node_id in (group.writer, *group.mirror_ids)]
 
 
-def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
+def _explain_group_needs_node(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
     """Return why a volume group (volumes replicated together) cannot lose a node, or "" if it can.
 
     It can if all its replicas are up to date, and another node is free to take one.
@@ -96,7 +99,10 @@ def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) ->
     is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
     if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
         return f"the replicas of volume {name} are incomplete, or are being moved"
-    if all(node.id in leaving for node in list_free_hosts(state, group, MountLayout(state).make_hosts(group.volumes))):
+    if all(
+        node.id in leaving
+        for node in list_free_hosts(state, group, MountLayout(state).make_host_evaluator(group.volumes))
+    ):
         return f"no other node can take its replica of volume {name}"
     return ""
 
@@ -113,7 +119,7 @@ def _is_ready(state: State, node_id: str) -> bool:
     return node is not None and node.status is NodeStatus.READY and not node.draining
 
 
-def keeps_majority(state: State, voters: Collection[str], leaving: Collection[str]) -> bool:
+def keeps_raft_majority(state: State, voters: Collection[str], leaving: Collection[str]) -> bool:
     """Return whether the ready voters that remain are still a majority.
 
     If the cluster has only one Raft voter, that voter hands over its role before it leaves, so any other ready node is
@@ -135,26 +141,26 @@ class ScaleDownSimulation:
         self._state = state
         self._now_s = now_s
         self._cache = ReservedCache()
-        self._used_cores = sum(_cores(state, node_id) * use for node_id, use in cpu_use.items())
+        self._used_cores = sum(_get_cpu_cores(state, node_id) * use for node_id, use in cpu_use.items())
         self.leaving: list[str] = []
         # Drains that are already in progress get the free capacity first.
-        self.is_full = not all(self.try_remove_node(node.id) for node in _sorted(state) if node.draining)
+        self.is_full = not all(self.try_remove_node(node.id) for node in _list_nodes_by_id(state) if node.draining)
 
     def try_remove_node(self, node_id: str) -> bool:
         """Remove the node from the simulation if its tasks fit on the other nodes. Return whether they do."""
         draft = Draft(
             self._state, index=0, time_s=self._now_s, command_id=CommandId("node pools", len(self.leaving) + 1)
         )
-        if _is_drain_blocked(draft, node_id) or not _move_groups(draft, node_id):
+        if _is_drain_blocked(draft, node_id) or not _simulate_volume_moves(draft, node_id):
             return False
         waiting = frozenset(self._state.unplaced_task_ids)
         apply_command(draft, RemoveNode(node_id=node_id, force=True))
         ready = [node for node in draft.state.nodes.values() if node.status is NodeStatus.READY]
         if not ready or self._used_cores > MAX_CPU_UTILISATION * sum(node.facts.cpu_cores for node in ready):
             return False
-        moved = [wish for task, wish in pending_tasks(draft.state) if task.id not in waiting]
+        moved = [wish for task, wish in list_pending_tasks(draft.state) if task.id not in waiting]
         if moved:
-            placements = place(take_snapshot(draft.state, moved, NodeMetrics(), self._cache), moved)
+            placements = place(build_scheduler_snapshot(draft.state, moved, NodeMetrics(), self._cache), moved)
             if any(placement.node_id is None for placement in placements):
                 return False
             apply_command(draft, PlaceTasks(placements))
@@ -172,23 +178,23 @@ def _is_drain_blocked(draft: Draft, node_id: str) -> bool:
         if (
             app is not None
             and app.spec.min_available is not None
-            and is_held(state, app, task, count_available(state, app))
+            and is_held(state, app, task, count_serving_replicas(state, app))
         ):
             return True
     return False
 
 
-def _move_groups(draft: Draft, node_id: str) -> bool:
+def _simulate_volume_moves(draft: Draft, node_id: str) -> bool:
     """Simulate moving the node's writer and mirror roles to other nodes.
 
     Return whether every role finds a node.
     """
-    for group in _list_groups(draft.state, node_id):
+    for group in _list_node_volume_groups(draft.state, node_id):
         state = draft.state
-        hosts, writer = MountLayout(state).make_hosts(group.volumes), group.writer
+        hosts, writer = MountLayout(state).make_host_evaluator(group.volumes), group.writer
         if writer == node_id:
             targets = list_targets(state, group, hosts)
-            if not targets or explain_unavailable(state, group):
+            if not targets or explain_min_available_block(state, group):
                 return False
             writer = targets[0]
             for name in group.volumes:
@@ -202,10 +208,10 @@ def _move_groups(draft: Draft, node_id: str) -> bool:
     return True
 
 
-def _sorted(state: State) -> Iterable[Node]:
+def _list_nodes_by_id(state: State) -> Iterable[Node]:
     return (node for _, node in sorted(state.nodes.items()))
 
 
-def _cores(state: State, node_id: str) -> float:
+def _get_cpu_cores(state: State, node_id: str) -> float:
     node = state.nodes.get(node_id)
     return 0.0 if node is None else node.facts.cpu_cores

@@ -13,10 +13,10 @@ from consensus.model.node import Node, NodeStatus
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.apps import global_apps
-from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Reserved, ReservedCache, millis
+from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, ReservedCache, ReservedResources, to_millicores
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, build_scheduler_snapshot, list_pending_tasks
 
 SCALE_UP_DELAY_S = 10.0
 """How long a task must be unplaced before it triggers a scale-up.
@@ -36,7 +36,7 @@ class UnplacedTasks:
         self._state = state
         waiting = [
             (task, replace(wish, demand=wish.demand.assume_unchecked_paths()))
-            for task, wish in pending_tasks(state)
+            for task, wish in list_pending_tasks(state)
             if task.is_unschedulable and not task.bound_to and now_s - task.created_at_s >= SCALE_UP_DELAY_S
         ]
         self._names = {task.id: task.name for task, _ in waiting}
@@ -44,7 +44,7 @@ class UnplacedTasks:
         self._snapshot = Snapshot(nodes=())
         self.left: list[str] = []
         if waiting:
-            snapshot = take_snapshot(state, self._tasks, NodeMetrics(), ReservedCache())
+            snapshot = build_scheduler_snapshot(state, self._tasks, NodeMetrics(), ReservedCache())
             self._snapshot = replace(snapshot, nodes=tuple(map(_assume_ready, snapshot.nodes)))
             self.add_expected_nodes(soon_there)
 
@@ -52,7 +52,7 @@ class UnplacedTasks:
         """Add nodes that are about to join to the simulation, and update `left`."""
         if self._tasks:
             self._snapshot = self._make_snapshot_with(list(nodes))
-            self.left = self._unplaced(self._snapshot)
+            self.left = self._list_unplaced_names(self._snapshot)
 
     def estimate_benefit(self, nodes: Sequence[Node]) -> tuple[int, int]:
         """Return how many more tasks would fit on the identical `nodes`, and the fewest nodes needed for that."""
@@ -69,7 +69,7 @@ class UnplacedTasks:
         return helped, low
 
     def _count_unplaced_with(self, nodes: Sequence[Node]) -> int:
-        return len(self._unplaced(self._make_snapshot_with(nodes)))
+        return len(self._list_unplaced_names(self._make_snapshot_with(nodes)))
 
     def _make_snapshot_with(self, nodes: Sequence[Node]) -> Snapshot:
         reserved = {node.id: self._reserve_for_global_apps(node) for node in nodes}
@@ -79,15 +79,15 @@ class UnplacedTasks:
             reserved={**self._snapshot.reserved, **reserved},
         )
 
-    def _unplaced(self, snapshot: Snapshot) -> list[str]:
+    def _list_unplaced_names(self, snapshot: Snapshot) -> list[str]:
         return [self._names[each.task_id] for each in place(snapshot, self._tasks) if each.node_id is None]
 
-    def _reserve_for_global_apps(self, node: Node) -> Reserved:
+    def _reserve_for_global_apps(self, node: Node) -> ReservedResources:
         """Return the resources that global apps, which run on every node, will reserve on `node`."""
         apps = [self._state.apps[name] for name in self._state.find(lookups.APPS_BY_TRAIT, "global")]
-        needs = [app.spec.all_resources for app in apps if global_apps.accepts(self._state, app, node)]
-        cpu = [millis(each.cpu) for each in needs]
-        return Reserved(
+        needs = [app.spec.all_resources for app in apps if global_apps.would_run_on_new_node(self._state, app, node)]
+        cpu = [to_millicores(each.cpu) for each in needs]
+        return ReservedResources(
             sum(cpu), sum(each.memory_bytes for each in needs), len(needs), sum(each or NOMINAL_MILLIS for each in cpu)
         )
 

@@ -12,8 +12,8 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hivemind.machine.findings import VRRP, Finding, Level, Port, port_list
-from hivemind.machine.firewall.rules import Blocker, Network, Packet, Table, find_blockers
+from hivemind.machine.findings import VRRP, Finding, Level, Port, format_ports
+from hivemind.machine.firewall.rules import Blocker, Network, Packet, Table, find_dropping_chains
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT
 
 _MAX_SENDERS = 64
@@ -60,7 +60,7 @@ def evaluate_firewall(
     found = [finding for _, findings in by_door for finding in findings]
     opened = [port for door, findings in by_door if not findings for port in door.ports]
     if opened:
-        found.insert(0, Finding("firewall", Level.OK, f"this machine's rules accept {port_list(opened)}"))
+        found.insert(0, Finding("firewall", Level.OK, f"this machine's rules accept {format_ports(opened)}"))
     return found if overlay is None else [*found, *_evaluate_overlay(tables, overlay)]
 
 
@@ -71,10 +71,10 @@ def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Seq
     for port in door.ports:
         for sender in door.senders or (None,):
             packet = Packet(protocol=port[1], port=port[0], source=sender, destination=door.address, link=door.link)
-            obstacles = list(find_blockers(tables, packet))
+            obstacles = list(find_dropping_chains(tables, packet))
             certain = [obstacle for obstacle in obstacles if not obstacle.doubt]
-            if certain and sender is None and (admitted := _find_admitted(tables, packet, certain, internal)):
-                doubts.setdefault(f"the rules admit only {_list_addresses(admitted)}", []).append(port)
+            if certain and sender is None and (admitted := _find_allowed_senders(tables, packet, certain, internal)):
+                doubts.setdefault(f"the rules admit only {_format_addresses(admitted)}", []).append(port)
             elif certain:
                 dropped.setdefault(port, []).extend(certain)
                 refused += [] if sender is None else [sender]
@@ -82,16 +82,16 @@ def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Seq
                 doubts.setdefault(f"it depends on {obstacles[0].doubt}", []).append(port)
     if dropped:
         blocking = [obstacle for obstacles in dropped.values() for obstacle in obstacles]
-        senders = f" ({_list_addresses(refused)})" if refused else ""
-        text = f"{_name_firewalls(blocking)} drops {port_list(list(dropped))} from {door.users}{senders} on {door.link}"
+        senders = f" ({_format_addresses(refused)})" if refused else ""
+        text = f"{_describe_firewalls(blocking)} drops {format_ports(list(dropped))} from {door.users}{senders} on {door.link}"
         advice = _format_commands(_list_open_port_commands(door, dropped))
         yield Finding("firewall", door.if_closed, text, advice if door.is_public else f"{_FOR_EACH} {advice}")
     for reason, ports in doubts.items():
-        text = f"cannot tell whether {door.users} reach {port_list(list(dict.fromkeys(ports)))}: {reason}"
+        text = f"cannot tell whether {door.users} reach {format_ports(list(dict.fromkeys(ports)))}: {reason}"
         yield Finding("firewall", Level.NOTE, text, "try it from one of them")
 
 
-def _find_admitted(
+def _find_allowed_senders(
     tables: Sequence[Table], packet: Packet, obstacles: Sequence[Blocker], internal: Sequence[Network]
 ) -> list[Network]:
     """Return the addresses named in the rules from which `packet` might pass, even if others are dropped."""
@@ -105,7 +105,7 @@ def _find_admitted(
     return [
         sender
         for sender in islice(named, _MAX_SENDERS)
-        if all(obstacle.doubt for obstacle in find_blockers(tables, replace(packet, source=sender)))
+        if all(obstacle.doubt for obstacle in find_dropping_chains(tables, replace(packet, source=sender)))
     ]
 
 
@@ -117,12 +117,12 @@ def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterato
         (purpose, range_, obstacle)
         for range_ in overlay.ranges
         for purpose, packet in _list_overlay_packets(range_, overlay.link)
-        for obstacle in find_blockers(others, packet)
+        for obstacle in find_dropping_chains(others, packet)
     ]
     if certain := [each for each in traced if not each[2].doubt]:
-        firewalls = _name_firewalls([obstacle for _, _, obstacle in certain])
+        firewalls = _describe_firewalls([obstacle for _, _, obstacle in certain])
         purposes = ", ".join(dict.fromkeys(purpose for purpose, _, _ in certain))
-        commands = _list_trust_commands([(range_, obstacle) for _, range_, obstacle in certain])
+        commands = _list_allow_overlay_commands([(range_, obstacle) for _, range_, obstacle in certain])
         yield Finding(
             "firewall", Level.PROBLEM, f"{firewalls} drops the overlay's {purposes}", _format_commands(commands)
         )
@@ -143,7 +143,7 @@ def _list_overlay_packets(range_: Network, link: str) -> Iterator[tuple[str, Pac
         yield "packets between containers", replace(packet, link=arrival, out_link=departure)
 
 
-def _name_firewall(obstacle: Blocker) -> str:
+def _identify_firewall(obstacle: Blocker) -> str:
     table = obstacle.table
     if table.name == "firewalld" or "INPUT_ZONES" in obstacle.visited:
         return "firewalld"
@@ -153,8 +153,8 @@ def _name_firewall(obstacle: Blocker) -> str:
     return f"the nftables table {table.family} {table.name}" if table.program == "nft" else table.program
 
 
-def _name_firewalls(obstacles: Iterable[Blocker]) -> str:
-    first, *others = dict.fromkeys(map(_name_firewall, obstacles))
+def _describe_firewalls(obstacles: Iterable[Blocker]) -> str:
+    first, *others = dict.fromkeys(map(_identify_firewall, obstacles))
     return f"{first} (like {' and '.join(others)})" if others else first
 
 
@@ -162,7 +162,7 @@ def _list_open_port_commands(door: PortGroup, dropped: dict[Port, list[Blocker]]
     by_zone: dict[str, dict[str, None]] = {}
     for port, obstacles in dropped.items():
         for obstacle in obstacles:
-            firewall, table, chain = _name_firewall(obstacle), obstacle.table, obstacle.entry.chain
+            firewall, table, chain = _identify_firewall(obstacle), obstacle.table, obstacle.entry.chain
             if firewall == "firewalld":
                 zone = next((f" --zone={m[1]}" for name in obstacle.visited if (m := _ZONE.fullmatch(name))), "")
                 by_zone.setdefault(zone, {})[_format_firewalld_rule(door, port)] = None
@@ -202,9 +202,9 @@ def _format_iptables_rule(door: PortGroup, port: Port) -> str:
     return packets if door.is_public else f"-s ADDRESS {packets}"
 
 
-def _list_trust_commands(dropped: Iterable[tuple[Network, Blocker]]) -> Iterator[str]:
+def _list_allow_overlay_commands(dropped: Iterable[tuple[Network, Blocker]]) -> Iterator[str]:
     for range_, obstacle in dropped:
-        if _name_firewall(obstacle) == "firewalld":
+        if _identify_firewall(obstacle) == "firewalld":
             yield f"firewall-cmd --permanent --zone=trusted --add-source={range_}"
         else:
             place = f"{obstacle.table.family} {obstacle.table.name} {obstacle.entry.chain}"
@@ -221,5 +221,5 @@ def _format_commands(commands: Iterable[str]) -> str:
     return f"`{' && '.join(line)}`{rest}"
 
 
-def _list_addresses(networks: Iterable[Network]) -> str:
+def _format_addresses(networks: Iterable[Network]) -> str:
     return ", ".join(dict.fromkeys(str(each[0] if each.num_addresses == 1 else each) for each in networks))

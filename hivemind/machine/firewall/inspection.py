@@ -39,14 +39,14 @@ class _Unreadable(Exception):
     """The firewall rules cannot be read. The message gives the reason."""
 
 
-def examine(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
+def check_firewall(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
     """Check the firewall for a node with these settings. This call blocks, so run it in a thread."""
     try:
         tables = _read_tables()
         address = config.advertise if find_interface(config.advertise) else own_address(config.bind)
-        tunnel = _find_tunnel(config) if has_overlay else None
+        tunnel = _find_tunnel_interface(config) if has_overlay else None
         doors = list(_list_port_groups(config, address, tunnel))
-        overlay = OverlayPaths(_find_ranges(config, tables), tunnel or doors[0].link) if has_overlay else None
+        overlay = OverlayPaths(_find_overlay_ranges(config, tables), tunnel or doors[0].link) if has_overlay else None
     except (_Unreadable, OverlayError) as error:
         return [Finding("firewall", Level.NOTE, f"cannot tell which ports are open: {error}")]
     return evaluate_firewall(tables, doors, overlay)
@@ -93,7 +93,7 @@ def _run(command: str, *arguments: str) -> str:
     return done.stdout.decode(errors="replace")
 
 
-def _find_tunnel(config: DaemonConfig) -> str | None:
+def _find_tunnel_interface(config: DaemonConfig) -> str | None:
     """Return the overlay tunnel's interface, or None if there is no tunnel.
 
     An existing interface takes precedence over the settings, because encryption may have been changed since bootstrap.
@@ -156,7 +156,7 @@ def _find_proxy_ports() -> list[int]:
     return sorted(ports)
 
 
-def _find_ranges(config: DaemonConfig, tables: Sequence[Table]) -> tuple[Network, ...]:
+def _find_overlay_ranges(config: DaemonConfig, tables: Sequence[Table]) -> tuple[Network, ...]:
     """Return the overlay's address ranges from the daemon's firewall rules.
 
     Before the daemon's first start, return the range that it would choose for a new cluster.
@@ -172,4 +172,8 @@ def _find_ranges(config: DaemonConfig, tables: Sequence[Table]) -> tuple[Network
     )
     if in_rules:
         return tuple(in_rules)
-    return (parse_network(ranges.choose(netlink_reader.own_networks(), config.overlay_range, config.service_range)[0]),)
+    return (
+        parse_network(
+            ranges.choose_ranges(netlink_reader.own_networks(), config.overlay_range, config.service_range)[0]
+        ),
+    )

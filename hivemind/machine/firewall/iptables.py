@@ -16,7 +16,7 @@ from hivemind.machine.firewall.rules import (
     Match,
     Rule,
     Table,
-    Unknown,
+    UnknownCondition,
     normalize_protocol,
     parse_network,
 )
@@ -68,7 +68,7 @@ def _parse_rule(words: Sequence[str], chains: dict[str, list[Rule]]) -> Iterator
     elif target in chains:
         yield Rule(conditions, Action.JUMP if words[end] == "-j" else Action.GOTO, target)
     elif target in _DELEGATING_TARGETS:
-        yield Rule((*conditions, Unknown(f"`-j {target}`")), Action.DROP)
+        yield Rule((*conditions, UnknownCondition(f"`-j {target}`")), Action.DROP)
         yield Rule(conditions, Action.ACCEPT)
 
 
@@ -81,7 +81,7 @@ def _parse_conditions(words: Sequence[str]) -> Iterator[Condition]:
         try:
             yield _parse_condition(option, arguments, is_negated=start > 0 and words[start - 1] == "!")
         except (ValueError, IndexError):
-            yield Unknown(f"`{' '.join([option, *arguments])}`")
+            yield UnknownCondition(f"`{' '.join([option, *arguments])}`")
 
 
 def _parse_condition(option: str, arguments: Sequence[str], *, is_negated: bool) -> Condition:

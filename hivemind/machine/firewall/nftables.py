@@ -16,7 +16,7 @@ from hivemind.machine.firewall.rules import (
     Match,
     Rule,
     Table,
-    Unknown,
+    UnknownCondition,
     Value,
     normalize_protocol,
     parse_network,
@@ -77,12 +77,12 @@ def parse(listed: str, known: Collection[tuple[str, str, str]] = ()) -> list[Tab
         for rule in by_kind["rule"]:
             if rule["chain"] in chains:
                 chains[rule["chain"]] += _parse_rule(rule["expr"], sets)
-        entries = tuple(entry for chain in own if chain.get("type") == "filter" for entry in _parse_entries(chain))
+        entries = tuple(entry for chain in own if chain.get("type") == "filter" for entry in _parse_base_chains(chain))
         found.append(Table(name=name, family=family, program="nft", entries=entries, chains=chains))
     return found
 
 
-def _parse_entries(chain: Mapping[str, Any]) -> Iterator[BaseChain]:
+def _parse_base_chains(chain: Mapping[str, Any]) -> Iterator[BaseChain]:
     hook = "prerouting" if chain["hook"] == "ingress" else chain["hook"]
     links = chain.get("dev", "")
     for link in links if isinstance(links, list) else [links]:
@@ -100,7 +100,7 @@ def _parse_rule(statements: Sequence[Any], sets: _Sets) -> Iterator[Rule]:
         if kind in _ACTIONS:
             yield Rule(tuple(conditions), _ACTIONS[kind], body["target"] if kind in ("jump", "goto") else "")
         elif kind == "vmap":
-            for key, verdict in _list_elements(body["data"], sets):
+            for key, verdict in _list_set_elements(body["data"], sets):
                 test = {"match": {"op": "==", "left": body["key"], "right": key}}
                 for rule in _parse_rule([test, verdict], sets):
                     yield Rule((*conditions, *rule.conditions), rule.action, rule.target)
@@ -110,14 +110,14 @@ def _parse_rule(statements: Sequence[Any], sets: _Sets) -> Iterator[Rule]:
             conditions.append(not body.get("inv", False))
         elif kind in _DELEGATING_STATEMENTS or (kind == "xt" and statement is statements[-1]):
             # An iptables extension at the end of a rule is the rule's target.
-            yield Rule((*conditions, Unknown(f"`{kind}`")), Action.DROP)
-            yield Rule((*conditions, Unknown(f"`{kind}`")), Action.ACCEPT)
+            yield Rule((*conditions, UnknownCondition(f"`{kind}`")), Action.DROP)
+            yield Rule((*conditions, UnknownCondition(f"`{kind}`")), Action.ACCEPT)
         elif kind not in _PASSIVE:
-            conditions.append(Unknown(f"`{kind}`"))
+            conditions.append(UnknownCondition(f"`{kind}`"))
 
 
 def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
-    name, operator = _name_expression(match["left"]), match["op"]
+    name, operator = _format_expression(match["left"]), match["op"]
     header = name.partition(" ")[0]
     if header in _VERSIONS:
         yield Match(Field.VERSION, (_VERSIONS[header],))
@@ -130,17 +130,17 @@ def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
         field = _FIELDS[name]
         try:
             values = tuple(
-                value for each in _list_elements(match["right"], sets) for value in _parse_element(field, each)
+                value for each in _list_set_elements(match["right"], sets) for value in _parse_element(field, each)
             )
         except (ValueError, TypeError, KeyError):
-            yield Unknown(f"`{name}`")
+            yield UnknownCondition(f"`{name}`")
         else:
             yield Match(field, values, operator == "!=")
     else:
-        yield Unknown(f"`{name}`")
+        yield UnknownCondition(f"`{name}`")
 
 
-def _name_expression(expression: Any) -> str:
+def _format_expression(expression: Any) -> str:
     """Return the expression roughly as nft prints it, such as `tcp dport`."""
     match expression:
         case {"payload": {"protocol": protocol, "field": field}}:
@@ -152,13 +152,13 @@ def _name_expression(expression: Any) -> str:
         case {"fib": {"result": result, "flags": flags}}:
             return f"fib {' . '.join(flags) if isinstance(flags, list) else flags} {result}"
         case {"&": [left, mask]}:
-            return f"{_name_expression(left)} & {mask if isinstance(mask, int) else 'a mask'}"
+            return f"{_format_expression(left)} & {mask if isinstance(mask, int) else 'a mask'}"
         case {"concat": parts}:
-            return f"({' . '.join(map(_name_expression, parts))})"
+            return f"({' . '.join(map(_format_expression, parts))})"
     return "an expression"
 
 
-def _list_elements(value: Any, sets: _Sets) -> Sequence[Any]:
+def _list_set_elements(value: Any, sets: _Sets) -> Sequence[Any]:
     match value:
         case str() if value in sets:
             return sets[value]

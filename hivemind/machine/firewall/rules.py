@@ -55,13 +55,13 @@ class Match(Struct, frozen=True):
     is_negated: bool = False
 
 
-class Unknown(Struct, frozen=True):
+class UnknownCondition(Struct, frozen=True):
     """A condition that cannot be evaluated. `text` describes it for users."""
 
     text: str
 
 
-Condition = Match | Unknown | bool
+Condition = Match | UnknownCondition | bool
 
 
 class Action(enum.Enum):
@@ -125,7 +125,7 @@ class Blocker(Struct, frozen=True):
     senders: tuple[Network, ...]
 
 
-def find_blockers(tables: Sequence[Table], packet: Packet) -> Iterator[Blocker]:
+def find_dropping_chains(tables: Sequence[Table], packet: Packet) -> Iterator[Blocker]:
     """Trace `packet` through all tables, and yield each base chain that drops it or might drop it."""
     hooks = ("prerouting", "forward" if packet.out_link else "input")
     other_family = "ip6" if packet.destination.version == 4 else "ip"
@@ -133,7 +133,7 @@ def find_blockers(tables: Sequence[Table], packet: Packet) -> Iterator[Blocker]:
         for entry in table.entries:
             if table.family == other_family or entry.hook not in hooks or entry.link not in ("", packet.link):
                 continue
-            trace = _Trace(table, packet)
+            trace = _PacketTrace(table, packet)
             ends = {entry.policy if end is Action.RETURN else end for end in trace.follow(entry.chain)}
             if Action.DROP in ends:
                 doubt = trace.doubts[0] if Action.ACCEPT in ends else ""
@@ -150,7 +150,7 @@ def parse_network(text: str) -> Network:
     return ip_network(text, strict=False)
 
 
-class _Trace:
+class _PacketTrace:
     """The traversal of one table by one packet.
 
     `ends` holds the possible verdicts of each chain that it entered.
@@ -175,7 +175,7 @@ class _Trace:
             comes_back = rule.action is Action.JUMP and Action.RETURN in results
             decided = results - {Action.RETURN} if comes_back else results
             ends |= decided
-            unknown = [condition.text for condition in rule.conditions if isinstance(condition, Unknown)]
+            unknown = [condition.text for condition in rule.conditions if isinstance(condition, UnknownCondition)]
             if unknown and decided:
                 self.doubts.append(f"{unknown[0]} in the chain {chain}")
             if not unknown and not comes_back:
@@ -184,7 +184,7 @@ class _Trace:
         return ends
 
     def _may_apply(self, rule: Rule) -> bool:
-        failed = [condition for condition in rule.conditions if not _may_hold(condition, self._packet)]
+        failed = [condition for condition in rule.conditions if not _condition_may_match(condition, self._packet)]
         if len(failed) == 1 and isinstance(only := failed[0], Match) and only.field is Field.SOURCE:
             if rule.action is not Action.DROP:
                 self.senders += [value for value in only.values if isinstance(value, Network)]
@@ -194,7 +194,7 @@ class _Trace:
         return not failed
 
 
-def _may_hold(condition: Condition, packet: Packet) -> bool:
+def _condition_may_match(condition: Condition, packet: Packet) -> bool:
     if not isinstance(condition, Match):
         return condition is not False
     actual: Mapping[Field, str | int | Network | None] = {
@@ -208,10 +208,10 @@ def _may_hold(condition: Condition, packet: Packet) -> bool:
         Field.OUT_LINK: packet.out_link,
         Field.STATE: "new",
     }
-    return any(_includes(value, actual[condition.field]) for value in condition.values) != condition.is_negated
+    return any(_value_matches(value, actual[condition.field]) for value in condition.values) != condition.is_negated
 
 
-def _includes(value: Value, actual: str | int | Network | None) -> bool:
+def _value_matches(value: Value, actual: str | int | Network | None) -> bool:
     if isinstance(value, str):
         return str(actual).startswith(value[:-1]) if value.endswith("*") else actual == value
     if isinstance(value, range):

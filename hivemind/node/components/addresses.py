@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from consensus import clock
-from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.cluster.orchestrator_deps import RaftViewAdapter
 from hivemind.node.core import NodeCore
 from hivemind.observability import service_manager
 from hivemind.orchestrator.alerts.address_watch import AddressWatch
@@ -28,7 +28,7 @@ class AddressComponents:
 
         folder = find_folder(core.identity.cluster_id, core.node_id)
         self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
-        self._watch = AddressWatch(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        self._watch = AddressWatch(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s)
 
     def list_components(self) -> list[Component]:
         return [Component("addresses", self.holder.run), Component("address-alerts", self._watch.run)]
@@ -38,7 +38,7 @@ class AddressComponents:
 
         If only the daemon is restarting, the addresses stay on this node.
         """
-        if not self.holder.takes_part:
+        if not self.holder.is_in_election:
             return
         with catch_and_report("floating addresses"):
             if await service_manager.is_machine_stopping():

@@ -12,12 +12,12 @@ from hivemind.api_server.image_comparer import ImageComparer
 from hivemind.api_server.image_inspector import ImageInspector
 from hivemind.api_server.image_resolver import ImageResolver, image_volumes
 from hivemind.api_server.installer import Installer
-from hivemind.api_server.planning import Planner
+from hivemind.api_server.planning import DeployPlanner
 from hivemind.certificates.uploads import Uploads
 from hivemind.cloud.gateway import CloudProviders
 from hivemind.credentials.gossip_keys import GossipKeys
 from hivemind.credentials.token_keys import TokenKeys
-from hivemind.dashboard import static_files
+from hivemind.dashboard import load_static_files
 from hivemind.exports.gateway import Exports
 from hivemind.exports.tracer import RequestTracer
 from hivemind.lifecycle import cluster_init
@@ -53,11 +53,13 @@ def make_api_deps(
     run_key: bytes,
 ) -> api_deps.Deps:
     config, limits = core.config, core.config.rate_limit
-    token_keys = TokenKeys(cluster.view.agreed_cluster, keys.member_keys)
+    token_keys = TokenKeys(cluster.view.get_cluster_record, keys.member_keys)
 
     async def join_token() -> str:
         return str(
-            await trio.to_thread.run_sync(cluster_init.join_token, cluster.view.agreed_cluster(), keys.member_keys.all)
+            await trio.to_thread.run_sync(
+                cluster_init.join_token, cluster.view.get_cluster_record(), keys.member_keys.all
+            )
         )
 
     return api_deps.Deps(
@@ -91,7 +93,7 @@ def make_api_deps(
         render_metrics=figures.render,
         explain_homeless=explain_unreschedulable,
         foresee_restore=foresee_restore,
-        plan_deploy=Planner(core.fsm, membership),
+        plan_deploy=DeployPlanner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
         compare_images=ImageComparer(core.engine, keys.logins, images.content.manifest),
         inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine, images.content),
@@ -103,7 +105,7 @@ def make_api_deps(
         backup_cache=containers.repositories.cache,
         registry=images.distribution.answer,
         builder=images.builds,
-        static=static_files,
+        static=load_static_files,
         manual=site,
         installer=installer,
         settings=api_deps.Settings(

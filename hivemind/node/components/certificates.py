@@ -7,7 +7,7 @@ from functools import partial
 from consensus import clock
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.versions import version_id
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.replica.acme_challenges import AcmeChallenges
 from consensus.replica.state_machine import StateMachine
 from consensus.store.names import find_or_make_key
@@ -18,7 +18,7 @@ from hivemind.certificates.ready_nodes import answering
 from hivemind.certificates.responder import ChallengeResponder
 from hivemind.certificates.store import ServedCertificates
 from hivemind.certificates.uploads import Uploads
-from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.cluster.orchestrator_deps import RaftViewAdapter
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.node.core import NodeCore
@@ -49,7 +49,7 @@ class CertificateComponents:
         self._keeper = CertificateController(
             core.fsm,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             keys,
             CredentialSources(
                 secret=secrets.named,
@@ -75,7 +75,9 @@ class CertificateComponents:
 def _read_config_file(fsm: StateMachine, reference: str) -> bytes:
     """Return the current content of a config file. Raises `LookupError` if the file does not exist."""
     state, (namespace, name) = fsm.state, split(reference)
-    row = state.config_files.get(find_or_make_key(map_namespaces(state, "config_files"), namespace or DEFAULT, name))
+    row = state.config_files.get(
+        find_or_make_key(make_namespace_lookup(state, "config_files"), namespace or DEFAULT, name)
+    )
     if row is None:
         raise LookupError(f"there is no config file {reference!r}")
     return state.config_versions[version_id(row.name, row.version)].content

@@ -16,11 +16,11 @@ from consensus.model.cluster import Cluster
 from consensus.queries.nodes.machine_request import derive_token_secret
 from hivemind.cloud.addresses.controller import AddressController
 from hivemind.cloud.addresses.local_addresses import REPORT, LocalAddresses
-from hivemind.cloud.drivers import Drivers
+from hivemind.cloud.drivers import DriverCache
 from hivemind.cloud.gateway import CloudProviders
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.controller import NodePoolController
-from hivemind.cluster.orchestrator_deps import LeaderRaft, cpu_use_of
+from hivemind.cluster.orchestrator_deps import RaftViewAdapter, cpu_use_of
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import TokenKeys
 from hivemind.lifecycle import leaving
@@ -76,7 +76,7 @@ class CloudComponents:
 
         # Clusters on loopback addresses are for tests, and no cloud machine has one.
         is_on_loopback = ipaddress.ip_address(core.facts.address).is_loopback
-        self._drivers = Drivers(
+        self._drivers = DriverCache(
             urls,
             secret=secrets.named,
             metadata_url=None if is_on_loopback else METADATA_URL,
@@ -85,7 +85,7 @@ class CloudComponents:
         self._machines = CloudMachines(
             core.fsm,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             self._drivers.of,
             token=token,
             leave=leave,
@@ -95,7 +95,7 @@ class CloudComponents:
         self._pools = NodePoolController(
             core.fsm,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             self._drivers.types,
             key=keys.get_fingerprint_key,
             scheme=core.config.public_scheme,
@@ -105,8 +105,8 @@ class CloudComponents:
         self._addresses = AddressController(
             core.fsm,
             core.leader_proposer,
-            LeaderRaft(core.raft),
-            self._drivers.open_addresses,
+            RaftViewAdapter(core.raft),
+            self._drivers.get_address_driver,
             ask=lambda node_id, address: core.nodes.call(node_id, REPORT, address),
             now_s=clock.now_s,
         )

@@ -24,22 +24,22 @@ from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
 from hivemind.cluster.quorum_watch import QuorumWatch
 from hivemind.cluster.reversion_watch import report_reversions
 from hivemind.cluster.seed_search import SeedSearch
-from hivemind.cluster.slow_disk_watch import SlowDiskWatch, time_sync
+from hivemind.cluster.slow_disk_watch import SlowDiskWatch, measure_fsync_s
 from hivemind.cluster.state_check import StateCheck
 from hivemind.cluster.udp_watch import watch_udp
 from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
 from hivemind.lifecycle import leaving
-from hivemind.lifecycle.admitting import Admissions
+from hivemind.lifecycle.admitting import JoinHandler
 from hivemind.lifecycle.leaving import LeaveHandler
-from hivemind.lifecycle.presence import Presence
+from hivemind.lifecycle.presence import NodeAnnouncer
 from hivemind.lifecycle.removal import RemovalWatcher
-from hivemind.lifecycle.shutdown import Shutdown
+from hivemind.lifecycle.shutdown import ShutdownHandover
 from hivemind.node.core import NodeCore
 from hivemind.node.host.address_change import AddressChangeWatcher
 from hivemind.node.monitors.crashes import report_crashes
 from hivemind.node.monitors.failure_reporter import FailureReporter
-from hivemind.node.monitors.memory_watch import MemoryWatch
+from hivemind.node.monitors.memory_watch import OomKillWatch
 from hivemind.node.monitors.problem_reporter import ProblemReporter
 from hivemind.observability import service_manager
 from membership import Membership, MemberState
@@ -76,7 +76,7 @@ class ClusterComponents:
             rng=core.rng,
         )
         self._leader_calls = core.leader_calls
-        self.state_check = _state_check(core, membership)
+        self.state_check = _make_state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
         self.members = GossipMembers(membership)
         self._address = AddressChangeWatcher(
@@ -116,21 +116,21 @@ class ClusterComponents:
         self._problem_reporter = ProblemReporter(node_id, fsm, core.proposer, self.problems, self.view.caught_up)
         self.leaving = LeaveHandler(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
         self.removal = RemovalWatcher(fsm, self.view, self.leaving, channel.removal_notices)
-        self.presence = Presence(
+        self.presence = NodeAnnouncer(
             node_id,
             core.boot_id,
             core.facts,
             proposer=core.proposer,
             raft=core.raft,
             rng=core.rng,
-            list_not_serving=lambda: _list_not_serving(fsm.state, unreported()),
+            list_not_serving=lambda: _list_tasks_not_serving(fsm.state, unreported()),
         )
-        self.shutdown = Shutdown(
+        self.shutdown = ShutdownHandover(
             node_id,
             fsm,
             core.proposer,
             has_leader=lambda: core.raft.leader_id is not None,
-            is_final=service_manager.is_stopping_for_good,
+            is_final=service_manager.is_stopping_without_restart,
         )
         self.ping = Ping(channel)
         self.upkeep = ClusterMaintenance(core.raft, channel, folder=config.data_dir)
@@ -139,7 +139,7 @@ class ClusterComponents:
         self._correct_times = partial(watch_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
         self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
         self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
-        self._memory_watch = MemoryWatch(
+        self._memory_watch = OomKillWatch(
             node_id, fsm, core.proposer, partial(OomKills, look_back=core.crashes.count > 0), self.view.caught_up
         )
         self._link_watch = LinkWatch(
@@ -155,19 +155,19 @@ class ClusterComponents:
             fsm,
             core.proposer,
             lambda: core.raft.flush_s,
-            partial(time_sync, config.data_dir, trio.CapacityLimiter(1)),
+            partial(measure_fsync_s, config.data_dir, trio.CapacityLimiter(1)),
         )
         self._serve(core, membership)
 
     def _serve(self, core: NodeCore, membership: Membership) -> None:
         fsm, channel = core.fsm, core.channel
-        channel.follow_callers(self.view.wait_for_caller)
+        channel.set_caller_index_barrier(self.view.wait_for_caller_index)
         serve_exchanges(channel, membership)
         channel.on_contact(membership.contact)
         channel.refuse_removed(self.view.why_removed)
-        admissions = _admissions(core, self.view)
+        admissions = _make_join_handler(core, self.view)
         channel.serve_join(admissions.admit)
-        channel.serve_vouch(admissions.vouch)
+        channel.serve_secret_proof(admissions.vouch)
         channel.serve(view.INDEX_SERVICE, self.view.serve_index)
         channel.serve(view.BARRIER_SERVICE, self.view.serve_barrier)
         channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
@@ -217,7 +217,7 @@ def _list_clock_peers(core: NodeCore) -> list[str]:
     return [*leader, *core.raft.voters, *others]
 
 
-def _state_check(core: NodeCore, membership: Membership) -> StateCheck:
+def _make_state_check(core: NodeCore, membership: Membership) -> StateCheck:
     return StateCheck(
         core.fsm,
         core.raft,
@@ -228,8 +228,8 @@ def _state_check(core: NodeCore, membership: Membership) -> StateCheck:
     )
 
 
-def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
-    return Admissions(
+def _make_join_handler(core: NodeCore, cluster_view: ClusterView) -> JoinHandler:
+    return JoinHandler(
         core.fsm,
         core.proposer,
         identity=lambda: core.identity_keeper.identity,
@@ -238,7 +238,7 @@ def _admissions(core: NodeCore, cluster_view: ClusterView) -> Admissions:
     )
 
 
-def _list_not_serving(state: State, reports: Mapping[str, TaskReport]) -> tuple[str, ...]:
+def _list_tasks_not_serving(state: State, reports: Mapping[str, TaskReport]) -> tuple[str, ...]:
     """Return the ids of the tasks that are serving according to `state`, but not according to `reports`."""
     if state.feature_level < FIELDS_SINCE[StartNode, "not_serving"]:
         return ()

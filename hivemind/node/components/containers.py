@@ -43,7 +43,7 @@ from runtime.databases.repository_archive import open_archive
 from runtime.databases.supervisor import SupervisorDeps
 from runtime.engine.cgroups import Cgroups
 from runtime.logs.retained_logs import RetainedLogs
-from runtime.network.overlay.attachment import admit_all, default_network
+from runtime.network.overlay.attachment import admit_all, attach_default_network
 from runtime.node.conditions import NodeConditions
 from runtime.node.former_nodes import FormerNodeCleaner
 from runtime.node.resource_sampler import ResourceSampler
@@ -62,9 +62,9 @@ from runtime.volumes.folders.copies import FolderCopies
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
 from runtime.volumes.kept.node import KeptFiles
-from runtime.volumes.mirrors.node import NodeMirrors
-from runtime.volumes.pool.growth import Growth
-from runtime.volumes.pool.location import find_directory
+from runtime.volumes.mirrors.node import NodeVolumeReplication
+from runtime.volumes.pool.growth import GrowthPolicy
+from runtime.volumes.pool.location import get_pool_directory
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.report import make_pool_reporter
 from runtime.volumes.space import VolumeSpace
@@ -94,7 +94,7 @@ class ContainerComponents:
     ) -> None:
         config, node_id, fsm, overlay = core.config, core.node_id, core.fsm, network.overlay
         self.kept_logs = kept_logs = RetainedLogs(
-            config.data_dir / "kept-logs", namespace_of=partial(_namespace_of, fsm)
+            config.data_dir / "kept-logs", namespace_of=partial(_find_task_namespace, fsm)
         )
         self.data_delivery = DataDelivery(
             fsm,
@@ -105,7 +105,9 @@ class ContainerComponents:
         )
 
         self.pool = StoragePool(
-            find_directory(config.data_dir), growth=Growth(max_bytes=config.pool_max_size), docker_host=core.docker_host
+            get_pool_directory(config.data_dir),
+            growth=GrowthPolicy(max_bytes=config.pool_max_size),
+            docker_host=core.docker_host,
         )
         self.pool_reporter = make_pool_reporter(
             node_id, core.boot_id, fsm, core.proposer, self.pool, lambda: self.mirrors.health.describe()
@@ -130,7 +132,7 @@ class ContainerComponents:
             engine=core.engine,
             caught_up=caught_up,
             config=agent_config,
-            attach=default_network if overlay is None else overlay.attach,
+            attach=attach_default_network if overlay is None else overlay.attach,
             admit=admit_all if network.container_network is None else network.container_network.admit,
             facts=core.facts,
             kept_logs=kept_logs,
@@ -236,7 +238,7 @@ class ContainerComponents:
         self._captures = NodeCaptures(fsm, core.nodes, capture_deps)
         self._target_watch = BackupTargetWatch(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
-        self.mirrors: NodeMirrors = NodeMirrors(
+        self.mirrors: NodeVolumeReplication = NodeVolumeReplication(
             fsm=fsm,
             proposer=core.proposer,
             nodes=core.nodes,
@@ -313,7 +315,7 @@ class ContainerComponents:
         ]
 
 
-def _namespace_of(fsm: StateMachine, task: Task) -> str | None:
+def _find_task_namespace(fsm: StateMachine, task: Task) -> str | None:
     """Return the namespace of a task that is no longer in the cluster state, or None if its app or job is gone.
 
     An app or job created after the task does not count: it only reuses the name, perhaps in another namespace.

@@ -7,9 +7,9 @@ from functools import partial
 
 from consensus import clock
 from hivemind.alerting.notifier import FAST_TIMING, AlertNotifier, NotificationTiming
-from hivemind.alerting.quorum_notifier import Quorum, QuorumNotifier
-from hivemind.alerting.senders import Senders
-from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.alerting.quorum_notifier import QuorumAlertSource, QuorumNotifier
+from hivemind.alerting.senders import NotificationSender
+from hivemind.cluster.orchestrator_deps import RaftViewAdapter
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.container_spans import ContainerSpans
 from hivemind.exports.gateway import Exports
@@ -20,7 +20,7 @@ from hivemind.exports.tracer import RequestTracer
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from hivemind.observability.logs import own_lines
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from runtime.container_gateway.local import NodeContainers
 from runtime.supervision.supervisor import Component
 from runtime.user_urls import UserUrls
@@ -57,7 +57,7 @@ class ExportComponents:
         secrets: SecretReader,
         urls: UserUrls,
         caught_up: Callable[[], Awaitable[None]],
-        quorum: Quorum,
+        quorum: QuorumAlertSource,
     ) -> None:
         self._caught_up = caught_up
         config, fsm = core.config, core.fsm
@@ -68,24 +68,24 @@ class ExportComponents:
             fsm,
             containers,
             own_lines,
-            AuditExport(fsm, core.leader_proposer, partial(while_leading, LeaderRaft(core.raft))),
+            AuditExport(fsm, core.leader_proposer, partial(run_while_leader, RaftViewAdapter(core.raft))),
             login=secrets.named,
             folder=config.data_dir,
             rng=core.rng,
             now_s=clock.now_s,
         )
-        senders = Senders(urls, secret=secrets.named, now_s=clock.now_s)
+        senders = NotificationSender(urls, secret=secrets.named, now_s=clock.now_s)
         pace = FAST_TIMING if config.preset == "local" else NotificationTiming()
         self._quorum_alert = QuorumNotifier(fsm, quorum, senders, now_s=clock.now_s, pace=pace)
         self._alerts = AlertNotifier(
             fsm,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             senders,
             rng=core.rng,
             now_s=clock.now_s,
             pace=pace,
-            describe_crash_loop=core.crashes.describe_loop,
+            describe_crash_loop=core.crashes.describe_crash_loop,
         )
         self.on_nodes = Exports(
             core.nodes,
@@ -100,11 +100,11 @@ class ExportComponents:
             Component("metrics-port", self._metrics.run),
             Component("notifications", self._alerts.run, outbound=True),
             Component("quorum-notifications", self._quorum_alert.run, outbound=True),
-            Component("log-export", partial(self._export, self._logs.run), outbound=True),
-            Component("trace-export", partial(self._export, self._tracing.export.run), outbound=True),
+            Component("log-export", partial(self._run_after_catch_up, self._logs.run), outbound=True),
+            Component("trace-export", partial(self._run_after_catch_up, self._tracing.export.run), outbound=True),
         ]
 
-    async def _export(self, run: Callable[[], Awaitable[None]]) -> None:
+    async def _run_after_catch_up(self, run: Callable[[], Awaitable[None]]) -> None:
         """Run an exporter once the local state has caught up.
 
         A starting daemon replays the Raft log, including outdated export settings, whose destinations must not receive

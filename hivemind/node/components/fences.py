@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from hivemind.cluster.broken_connections import reset_replaced_writers
+from hivemind.cluster.broken_connections import reset_old_writer_connections
 from hivemind.node.core import NodeCore
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.holder import has_program
 from runtime.network.nft.resets import reset_connections
-from runtime.volumes.fence.grants import Grants
+from runtime.volumes.fence.grants import LeaseRequester
 from runtime.volumes.fence.kernel import LinuxKernel
 from runtime.volumes.fence.lease_renewer import FenceController
 from runtime.volumes.fence.override import OverrideFile
@@ -35,7 +35,7 @@ def make_fence_controller(
         proposer=core.proposer,
         engine=core.engine,
         kernel=LinuxKernel(),
-        grants=Grants(
+        grants=LeaseRequester(
             core.node_id,
             ask_leader=ask_leader,
             ask_mirror=lambda node_id, request: core.nodes.call(node_id, PROMISE, request),
@@ -43,7 +43,7 @@ def make_fence_controller(
             override=OverrideFile(core.config.data_dir),
         ),
         caught_up=caught_up,
-        reset_clients=lambda: reset_replaced_writers(core.fsm, core.node_id, reset_connections),
+        reset_clients=lambda: reset_old_writer_connections(core.fsm, core.node_id, reset_connections),
         obstacle=_find_fencing_blocker(core),
     )
 

@@ -24,14 +24,14 @@ from runtime.registry.content import Content
 from runtime.registry.distribution import Distribution
 from runtime.registry.listener import RegistryListener
 from runtime.registry.maintenance import RegistryMaintenance
-from runtime.registry.paths import plain_name
-from runtime.registry.server import ContentServer
-from runtime.registry.source import ClusterSource
+from runtime.registry.paths import to_user_facing_name
+from runtime.registry.server import PeerBlobServer
+from runtime.registry.source import ClusterImageSource
 from runtime.scanning.database import JavaDatabase, VulnerabilityDatabase, derive_java_repository
 from runtime.scanning.gateway import ScanGateway
 from runtime.scanning.node import NodeScans
 from runtime.scanning.packages import PackageLists
-from runtime.scanning.running_images import RunningScans
+from runtime.scanning.running_images import RunningImageScanner
 from runtime.scanning.trivy import Trivy
 from runtime.supervision.supervisor import Component
 from runtime.tasks.image_pulls import ImagePulls
@@ -80,7 +80,7 @@ class ImageComponents:
         self.distribution = Distribution(self.content)
         self.registry = RegistryListener(self.distribution, bind=config.bind, port=config.registry_port)
         self.upkeep = RegistryMaintenance(node_id, fsm, core.proposer, self.content, caught_up)
-        source = ClusterSource(lambda: fsm.state, self.registry, obstacle=_find_registry_blocker(core))
+        source = ClusterImageSource(lambda: fsm.state, self.registry, obstacle=_find_registry_blocker(core))
         lent_names = TemporaryImageTags(None if docker is None else docker.builds, config.data_dir)
         self.pulls = ImagePulls(
             engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
@@ -113,7 +113,7 @@ class ImageComponents:
             state=lambda: fsm.state,
             nodes=core.nodes,
         )
-        self.local = NodeImages(engine, self.pulls, self.cleaner, partial(plain_name, self.registry.address))
+        self.local = NodeImages(engine, self.pulls, self.cleaner, partial(to_user_facing_name, self.registry.address))
         trivy = Trivy(None if config.trivy == "off" else config.trivy, config.data_dir / "trivy")
         vulnerabilities = VulnerabilityDatabase(trivy, config.trivy_db_repository, now_s=clock.now_s)
         java_repository = config.trivy_java_db_repository or derive_java_repository(config.trivy_db_repository)
@@ -129,10 +129,12 @@ class ImageComponents:
             now_s=clock.now_s,
             feature_level=lambda: fsm.state.feature_level,
         )
-        self._running_scans = RunningScans(self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up)
+        self._running_scans = RunningImageScanner(
+            self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up
+        )
         self.scans = ScanGateway(core.nodes, self._scans, fsm)
         self.local.serve(core.nodes)
-        ContentServer(self.content).serve(core.nodes)
+        PeerBlobServer(self.content).serve(core.nodes)
 
     def connect_backups(self, core: NodeCore, logins: RegistryLogins, repositories: Repositories) -> None:
         """Enable saving this engine's images to backups, and loading backed-up images that no registry or node has."""

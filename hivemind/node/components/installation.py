@@ -36,14 +36,18 @@ class InstallationComponents:
         core.nodes.serve_streaming(FETCH_PROGRAM, self.installer.download)
 
     def list_components(self) -> list[Component]:
-        return [] if self._home is None else [Component("upgrade-trial", partial(self._pass_trial, self._home), False)]
+        return (
+            []
+            if self._home is None
+            else [Component("upgrade-trial", partial(self._confirm_upgrade_trial, self._home), False)]
+        )
 
-    async def _pass_trial(self, home: Path) -> None:
-        await trial.send_heartbeats(home, self._is_member)
+    async def _confirm_upgrade_trial(self, home: Path) -> None:
+        await trial.send_heartbeats(home, self._has_rejoined_cluster)
         if self._core.facts.feature_level < features.LEVEL:
             self._refresh_facts()
 
-    def _is_member(self) -> bool:
+    def _has_rejoined_cluster(self) -> bool:
         """Return whether the cluster has a leader and lists this run of the daemon as ready.
 
         The daemon announces itself once its API is serving.

@@ -7,7 +7,7 @@ from hivemind.credentials.ca_rotation import CaRotator
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.member_key_rotation import MemberKeyRotation
 from hivemind.credentials.mount_passwords import MountPasswordSealer
-from hivemind.credentials.registry_logins import ClusterLogins
+from hivemind.credentials.registry_logins import RegistryCredentialResolver
 from hivemind.credentials.renewal import CertificateRenewer
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
@@ -36,7 +36,7 @@ class KeyComponents:
         )
         self.data_keys = DataKeys(lambda: fsm.state, member_keys, clock.now_s)
         self.secret_values = SecretValues(self.data_keys)
-        self.logins = ClusterLogins(lambda: fsm.state, self.secret_values.open, config.credential_helpers)
+        self.logins = RegistryCredentialResolver(lambda: fsm.state, self.secret_values.open, config.credential_helpers)
         self.secrets = SecretReader(fsm, self.secret_values)
 
     def list_components(self) -> list[Component]:

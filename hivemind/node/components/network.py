@@ -12,7 +12,7 @@ from hivemind.cluster.broken_connections import ConnectionResetter
 from hivemind.cluster.dead_nodes import DeadNodes
 from hivemind.cluster.lost_machines import LostMachines
 from hivemind.cluster.silent_nodes import SilentNodes
-from hivemind.cluster.traffic_replica import TrafficReplica
+from hivemind.cluster.traffic_replica import RoutingStateView
 from hivemind.node.core import NodeCore
 from hivemind.node.host.container_network import ContainerNetwork, ProbeTargets
 from hivemind.peer.identity import FOLDER as IDENTITY_FOLDER
@@ -22,11 +22,11 @@ from runtime.adoption.inventory import describe_port_holder
 from runtime.engine.docker.engine import DockerEngine
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dns import resolv_conf
-from runtime.network.dns.addresses import is_resolver
+from runtime.network.dns.addresses import is_resolver_address
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
 from runtime.network.dns.standby_keeper import StandbyController, socket_path
-from runtime.network.dns.upstream import Upstream
+from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.nft.compiler import local_overlay
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
@@ -36,7 +36,7 @@ from runtime.network.overlay.driver import Overlay
 from runtime.network.overlay.kernel import HostKernel
 from runtime.network.overlay.plan import BRIDGE
 from runtime.network.overlay.prober import Prober
-from runtime.network.overlay.reporter import overlay_reporter
+from runtime.network.overlay.reporter import make_overlay_reporter
 from runtime.network.pings import ping
 from runtime.network.port_reporter import PortReporter, ports_in_use
 from runtime.node.conditions import NodeConditions
@@ -67,7 +67,7 @@ class NetworkComponents:
         silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
         self._machines = machines = LostMachines(fsm, node_id, ping, silent)
         self._broken_connections = ConnectionResetter(fsm, node_id, machines, reset_connections, caught_up)
-        self.traffic = traffic = TrafficReplica(
+        self.traffic = traffic = RoutingStateView(
             fsm,
             node_id,
             unreported=unreported,
@@ -85,7 +85,9 @@ class NetworkComponents:
             config=MeshConfig(bind_address="::" if "::" in expand_bind_address(config.bind) else config.bind),
             local_overlay=local_overlay,
             closed=ClosedPorts(
-                conditions, lambda port: fsm.state.find_publisher(port), partial(describe_port_holder, core.engine)
+                conditions,
+                lambda port: fsm.state.find_app_publishing_port(port),
+                partial(describe_port_holder, core.engine),
             ),
         )
         self.port_reporter = PortReporter(
@@ -103,11 +105,11 @@ class NetworkComponents:
             config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
         )
         dead = DeadNodes(membership)
-        self.resolver = resolver = _resolver(traffic, dead, packet_rules)
-        names = NameService(resolver, _standby_keeper(core, traffic, dead), caught_up)
+        self.resolver = resolver = _make_dns_resolver(traffic, dead, packet_rules)
+        names = NameService(resolver, _make_dns_standby_controller(core, traffic, dead), caught_up)
         targets = ProbeTargets(fsm, membership)
         prober = Prober(targets.must_respond, containers_of=targets.containers_of, ping=ping_daemon)
-        self.overlay = overlay = _overlay(core, names, prober)
+        self.overlay = overlay = _make_overlay(core, names, prober)
         self.container_network = (
             None
             if overlay is None
@@ -116,14 +118,14 @@ class NetworkComponents:
                 names=names,
                 dead=dead,
                 prober=prober,
-                reporter=overlay_reporter(node_id, core.boot_id, fsm, core.proposer, overlay),
+                reporter=make_overlay_reporter(node_id, core.boot_id, fsm, core.proposer, overlay),
                 packet_rules=packet_rules,
                 data_dir=config.data_dir,
             )
         )
         self.mesh.serve(channel)
 
-    def list_early_components(self) -> list[Component]:
+    def list_pre_agent_components(self) -> list[Component]:
         """Return the components that must start before the agent, which attaches containers to the network."""
         overlay = () if self.container_network is None else self.container_network.list_components()
         return [Component("traffic-replica", self.traffic.run), *overlay]
@@ -138,12 +140,12 @@ class NetworkComponents:
         return parts
 
 
-def _resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
-    upstream = Upstream(lambda: resolv_conf.read(partial(is_resolver, fsm.state)))
+def _make_dns_resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
+    upstream = UpstreamResolvers(lambda: resolv_conf.read(partial(is_resolver_address, fsm.state)))
     return Resolver(fsm, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
 
 
-def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> StandbyController:
+def _make_dns_standby_controller(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> StandbyController:
     return StandbyController(
         fsm,
         cluster_id=core.identity.cluster_id,
@@ -154,7 +156,7 @@ def _standby_keeper(core: NodeCore, fsm: StateMachine, dead: DeadNodes) -> Stand
     )
 
 
-def _overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:
+def _make_overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:
     """Build the overlay network, or return None if this node does not use it."""
     if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
         return None

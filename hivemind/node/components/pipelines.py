@@ -8,7 +8,7 @@ from functools import partial
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.queries.apps.image_policy import list_policies
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.core import NodeCore
@@ -20,7 +20,7 @@ from runtime.node.conditions import NodeConditions
 from runtime.pipelines.logs import READ_LOG, RunLogs
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.poller import POLL_ONCE, PipelinePoller
-from runtime.pipelines.poster import Poster
+from runtime.pipelines.poster import NoticePoster
 from runtime.pipelines.runner import PipelineRunner, record_progress
 from runtime.pipelines.tools import Tools
 from runtime.supervision.supervisor import Component
@@ -40,13 +40,13 @@ class PipelineComponents:
         fsm, run_logs = core.fsm, RunLogs(core.config.data_dir / "pipeline-logs")
         core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
         self.stacks = StackDeploys(fsm, secrets.open)
-        tools = _tools(core, images, run_logs, conditions, secrets, urls)
+        tools = _make_pipeline_tools(core, images, run_logs, conditions, secrets, urls)
         notifier = Notifier(
-            fsm, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
+            fsm, NoticePoster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
         )
         self._runner = PipelineRunner(fsm, tools, notifier, caught_up, self.stacks)
         self._poller = PipelinePoller(fsm, tools, core.proposer, caught_up)
-        core.nodes.serve(POLL_ONCE, self._poller.poll_once)
+        core.nodes.serve(POLL_ONCE, self._poller.request_poll)
 
     def list_components(self) -> list[Component]:
         return [
@@ -55,7 +55,7 @@ class PipelineComponents:
         ]
 
 
-def _tools(
+def _make_pipeline_tools(
     core: NodeCore,
     images: ImageComponents,
     logs: RunLogs,
@@ -69,7 +69,7 @@ def _tools(
 
     def rollout(pipeline: Pipeline) -> str:
         state = core.fsm.state
-        app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+        app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
         found = None if app is None else state.find_deployment(app)
         # Ignore a paused rollout, because it waits for a user.
         return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""

@@ -23,7 +23,7 @@ from runtime.proxy.observer import DomainObserver
 from runtime.proxy.prober import Prober
 from runtime.proxy.sync import SYNC_PROXY
 from runtime.supervision.supervisor import Component
-from runtime.volumes.mirrors.barrier import Barrier
+from runtime.volumes.mirrors.barrier import ReplicationBarrier
 
 
 class ProxyComponents:
@@ -45,7 +45,7 @@ class ProxyComponents:
 
         to_api, self.api_connections = trio.open_memory_channel[trio.SocketStream](0)
         requests = config.data_dir / "proxy" / "requests.log"
-        self._barrier = Barrier(core.fsm, core.nodes, caught_up)
+        self._barrier = ReplicationBarrier(core.fsm, core.nodes, caught_up)
         self.driver = ProxyDriver(
             node_id=node_id,
             fsm=fsm,

@@ -8,10 +8,10 @@ from functools import partial
 import msgspec
 
 from hivemind.backups.checker import BackupChecker
-from hivemind.cluster.orchestrator_deps import LeaderRaft
+from hivemind.cluster.orchestrator_deps import RaftViewAdapter
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.node.core import NodeCore
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.recovery import portable_settings, progress
 from hivemind.recovery.lost_images import LostImageReloader
 from hivemind.recovery.state_backups import StateBackups
@@ -25,7 +25,7 @@ class RecoveryComponents:
     def __init__(
         self, core: NodeCore, open_repository: Callable[[], Repository], content: Content, member_keys: MemberKeys
     ) -> None:
-        self._fsm, self._raft = core.fsm, LeaderRaft(core.raft)
+        self._fsm, self._raft = core.fsm, RaftViewAdapter(core.raft)
         settings = portable_settings.collect(core.config)
         self._backups = StateBackups(core.fsm, core.leader_proposer, open_repository, content, member_keys, settings)
         self._images = LostImageReloader(core.node_id, core.fsm, core.leader_proposer, open_repository, content)
@@ -35,9 +35,9 @@ class RecoveryComponents:
 
     def list_components(self) -> list[Component]:
         return [
-            Component("state-backups", partial(while_leading, self._raft, self._backups.lead), outbound=True),
-            Component("backup-checks", partial(while_leading, self._raft, self._checker.lead), outbound=True),
-            Component("lost-images", partial(while_leading, self._raft, self._images.lead)),
+            Component("state-backups", partial(run_while_leader, self._raft, self._backups.lead), outbound=True),
+            Component("backup-checks", partial(run_while_leader, self._raft, self._checker.lead), outbound=True),
+            Component("lost-images", partial(run_while_leader, self._raft, self._images.lead)),
         ]
 
     async def _serve_progress(self, _peer: str, _body: object) -> object:

@@ -14,14 +14,14 @@ from functools import partial
 
 from api.restores.contents import collect_contents
 from consensus import clock
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.tls_settings import TlsSettings
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.driver import BackupDriver
-from hivemind.backups.run import RunDeps
+from hivemind.backups.run import BackupRunDeps
 from hivemind.backups.verify_driver import RestoreTestDriver
-from hivemind.cluster.orchestrator_deps import CpuCounters, LeaderRaft, LogTailReader
+from hivemind.cluster.orchestrator_deps import CpuCounters, LogTailReader, RaftViewAdapter
 from hivemind.credentials.token_keys import TokenKeys
 from hivemind.node.components.addresses import AddressComponents
 from hivemind.node.components.api_deps import make_api_deps
@@ -47,20 +47,20 @@ from hivemind.orchestrator.alerts.owner_alerts import OwnerWatcher
 from hivemind.orchestrator.alerts.reference_alerts import ReferenceWatcher
 from hivemind.orchestrator.apps.image_updates import ImageWatcher
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.deps import Deps as OrchestratorDeps
+from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.volumes.controller import VolumeController
 from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.reboots.controller import RebootController
 from hivemind.reboots.machine import MachineRebooter
-from hivemind.recovery.project_snapshot import add_project
+from hivemind.recovery.project_snapshot import add_project_snapshot
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, choose_parallel_starts
-from runtime.backups.clusters.saved_states import check_newest
+from runtime.backups.clusters.saved_states import verify_newest_state
 from runtime.backups.images import load_images, store_images
 from runtime.container_gateway.client import ContainerGateway
 from runtime.engine.docker.engine import DockerEngine
@@ -76,7 +76,10 @@ class Components:
     def __init__(self, core: NodeCore, membership: Membership) -> None:
         config = core.config
         PRIVATE_CAS.set(
-            PrivateCas(lambda: section_of(core.fsm.state.settings, TlsSettings).trusted_ca, config.data_dir / "trusted")
+            PrivateCas(
+                lambda: read_settings_section(core.fsm.state.settings, TlsSettings).trusted_ca,
+                config.data_dir / "trusted",
+            )
         )
         self.membership = membership
         self.cluster = cluster = ClusterComponents(
@@ -111,7 +114,7 @@ class Components:
             core, keys.logins, conditions, caught_up, parallel_pulls=agent_config.parallel_pulls
         )
         self.pipelines = PipelineComponents(core, self.images, conditions, secrets, urls, caught_up)
-        token_key = TokenKeys(cluster.view.agreed_cluster, keys.member_keys).current
+        token_key = TokenKeys(cluster.view.get_cluster_record, keys.member_keys).current
         self.proxy = ProxyComponents(
             core, self.network.traffic, self.certificates, secrets, conditions, caught_up, token_key
         )
@@ -131,15 +134,17 @@ class Components:
         )
         self.images.connect_backups(core, keys.logins, self.containers.repositories)
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
-        keeper = VolumeController(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        keeper = VolumeController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
-        self._growth = ReplicaGrowth(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes)
-        self._reboots = RebootController(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
+        self._growth = ReplicaGrowth(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes)
+        self._reboots = RebootController(
+            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s
+        )
         self._machine = MachineRebooter(
             core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
         )
         self.cloud = CloudComponents(
-            core, secrets, cluster.view.agreed_cluster, keys.member_keys, urls, membership, caught_up
+            core, secrets, cluster.view.get_cluster_record, keys.member_keys, urls, membership, caught_up
         )
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
@@ -167,30 +172,32 @@ class Components:
         self._image_watcher = ImageWatcher(
             core.fsm,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             resolve=deps.resolve_image,
             compare=deps.compare_images,
             scan=self.images.scans.scan,
             wall_s=clock.now_s,
         )
-        backup_deps = RunDeps(
+        backup_deps = BackupRunDeps(
             fsm=core.fsm,
             nodes=core.nodes,
             repositories=self.containers.repositories,
             collect=partial(collect_contents, deps),
             store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
-            add_project=add_project,
+            add_project=add_project_snapshot,
         )
         self._recovery = RecoveryComponents(
             core, self.containers.repositories.open, self.images.content, keys.member_keys
         )
-        self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, LeaderRaft(core.raft))
-        self._owner_watcher = OwnerWatcher(core.fsm, core.leader_proposer, LeaderRaft(core.raft), wall_s=clock.now_s)
+        self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, RaftViewAdapter(core.raft))
+        self._owner_watcher = OwnerWatcher(
+            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), wall_s=clock.now_s
+        )
         self._reference_watcher = ReferenceWatcher(
-            core.fsm, core.leader_proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
+            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), keys.secret_values.open, wall_s=clock.now_s
         )
         self._misplaced_data_watcher = MisplacedDataWatcher(
-            core.fsm, core.proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
+            core.fsm, core.proposer, RaftViewAdapter(core.raft), keys.secret_values.open, wall_s=clock.now_s
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         if tls is not None:
@@ -208,7 +215,7 @@ class Components:
             core.node_id,
             self.api.services,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             lambda access, versions: load_images(
                 self.containers.repositories.open(access), self.images.content, versions
             ),
@@ -217,12 +224,12 @@ class Components:
         self._verify_driver = RestoreTestDriver(
             self.api.services,
             core.leader_proposer,
-            LeaderRaft(core.raft),
+            RaftViewAdapter(core.raft),
             self.images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None,
-            check_newest,
+            verify_newest_state,
         )
         self._deploy_driver = DeployDriver(
-            self.api.services, core.leader_proposer, LeaderRaft(core.raft), LogTailReader(self.containers.gateway)
+            self.api.services, core.leader_proposer, RaftViewAdapter(core.raft), LogTailReader(self.containers.gateway)
         )
         self.upgrader = Upgrader(
             core.fsm,
@@ -240,7 +247,7 @@ class Components:
             # Start first: if the previous daemon was killed, its volume leases are about to expire.
             Component("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
             *self.cluster.list_components(),
-            *self.network.list_early_components(),
+            *self.network.list_pre_agent_components(),
             Component("agent", self.containers.agent.run),
             *self.host.list_components(),
             *self.installation.list_components(),
@@ -283,7 +290,7 @@ def _make_orchestrator(core: NodeCore, cluster: ClusterComponents, containers: C
             self_id=core.node_id,
             fsm=core.fsm,
             proposer=core.leader_proposer,
-            raft=LeaderRaft(core.raft),
+            raft=RaftViewAdapter(core.raft),
             members=cluster.members,
             ping=cluster.ping,
             cpu_times=CpuCounters(core.nodes),

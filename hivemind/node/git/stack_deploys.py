@@ -15,12 +15,12 @@ import structlog
 import trio
 
 from api.auth import run_tokens
-from api.auth.run_identity import advise_adoption, identify_run
+from api.auth.run_identity import build_run_identity, format_ownership_hint
 from api.deploy_engine.settings_store import read_settings
 from api.formats.detection.stored_method import StoredMethods
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
-from api.resources.names import get_read_need
+from api.resources.names import get_read_permission
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_only_monitoring
@@ -40,9 +40,9 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.git_deploy_worker.start import COMMAND
-from hivemind.orchestrator.stacks.stack_deploys import abandon
+from hivemind.orchestrator.stacks.stack_deploys import roll_back_or_fail
 from runtime.backoff import Backoff
-from runtime.pipelines.deploy_request import TRY_AGAIN, DeployRequest
+from runtime.pipelines.deploy_request import RETRY_EXIT_CODE, DeployRequest
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.stack_process import run_deploy_process
 from runtime.pipelines.tools import StepFailed
@@ -66,17 +66,19 @@ class StackDeploys:
         self._fsm = fsm
         self._open_secret = open_secret
 
-    def check_owner(self, pipeline: Pipeline, run: PipelineRun) -> None:
+    def check_owner_permissions(self, pipeline: Pipeline, run: PipelineRun) -> None:
         """Raise `StepFailed` unless the stack's owner may still deploy it and read the secrets that it uses."""
         try:
-            identity = identify_run(self._fsm.state, _make_claims(self._fsm.state, pipeline, run), clock.now_s())
+            identity = build_run_identity(
+                self._fsm.state, _make_run_token_claims(self._fsm.state, pipeline, run), clock.now_s()
+            )
             identity.authorise_in(VIEW_ENV, pipeline.namespace)
             if pipeline.spec.secrets:
-                identity.authorise_in(get_read_need("secrets"), pipeline.namespace)
+                identity.authorise_in(get_read_permission("secrets"), pipeline.namespace)
         except AuthenticationFailed as error:
             raise StepFailed(error.message) from error
         except PermissionDenied as error:
-            advice = advise_adoption(self._fsm.state, pipeline)
+            advice = format_ownership_hint(self._fsm.state, pipeline)
             raise StepFailed(f"the stack's owner may not deploy it: {error.message}; {advice}") from error
 
     async def deploy(
@@ -99,12 +101,12 @@ class StackDeploys:
         backoff = Backoff(first_s=2.0, last_s=60.0)
         for tries in range(1, _MAX_ATTEMPTS + 1):
             await self._wait_for_rollouts(run, progress)
-            self.check_owner(pipeline, run)
+            self.check_owner_permissions(pipeline, run)
             settings = self._read_settings(pipeline.namespace)
             progress.hide([value for _, value in settings.secret_variables])
-            age_keys, values = settings.all_variables.get(KEY_VARIABLE), _select_git_values(settings)
+            age_keys, values = settings.all_variables.get(KEY_VARIABLE), _select_pipeline_variables(settings)
             has_references = self._fsm.state.feature_level >= SECRET_REFERENCES
-            config = config or await self._choose_method(pipeline, run, root, settings, progress)
+            config = config or await self._choose_build_method(pipeline, run, root, settings, progress)
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             async with listener:
                 request = DeployRequest(
@@ -118,7 +120,7 @@ class StackDeploys:
                     run_id=run.id,
                     age_keys="" if age_keys is None else age_keys.value,
                     port=listener.socket.getsockname()[1],
-                    token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
+                    token=run_tokens.issue(_make_run_token_claims(self._fsm.state, pipeline, run), self.key),
                 )
                 progress.hide([request.token])
                 give_way = partial(self._end_when_superseded, run, progress, is_superseded)
@@ -129,12 +131,12 @@ class StackDeploys:
                 await progress.watch(paths, is_whole=code == 0)
             if code == 0:
                 return
-            if code != TRY_AGAIN or tries == _MAX_ATTEMPTS:
+            if code != RETRY_EXIT_CODE or tries == _MAX_ATTEMPTS:
                 raise progress.failed(reason or f"the deploy process exited with code {code}")
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
 
-    async def _choose_method(
+    async def _choose_build_method(
         self, pipeline: Pipeline, run: PipelineRun, root: Path, settings: StackSettings, progress: Progress
     ) -> PipelineStack:
         """Return the pipeline's config with the build method for this run, and report any file that it ignores.
@@ -142,13 +144,13 @@ class StackDeploys:
         Raises `StepFailed` if the method cannot be chosen.
         """
         # Imported lazily, so that idle daemons do not spend memory on the detector.
-        from api.formats.detection.method_choice import MethodChanged, choose_method
+        from api.formats.detection.method_choice import MethodChanged, choose_deploy_method
 
         state = self._fsm.state
         stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
         stored = StoredMethods(state, stack, settings, self._open_secret)
         choose = partial(
-            choose_method,
+            choose_deploy_method,
             names_compose_file="COMPOSE_FILE" in settings.all_variables,
             has_build_method=settings.build.build_method is not None,
         )
@@ -161,7 +163,7 @@ class StackDeploys:
         # A rollback does not read the newest commit.
         is_news = choice.ignored != pipeline.ignored_file and run.reason != "rollback"
         if is_news and state.feature_level >= IGNORED_FILES:
-            await progress.report_ignored(choice.ignored)
+            await progress.report_ignored_file(choice.ignored)
         return choice.config
 
     def _read_settings(self, stack: str) -> StackSettings:
@@ -207,16 +209,16 @@ class StackDeploys:
             if awaited != shown:
                 shown = awaited
                 await progress.line(f"waiting for {shown}, which is changing the stack")
-            row = find_open_deploy(state, run.namespace) if _is_chart(state, run.namespace) else None
+            row = find_open_deploy(state, run.namespace) if _is_helm_release(state, run.namespace) else None
             if row is not None and row.source.run_id and row.status is StackDeployStatus.APPLYING:
                 try:
-                    await progress.cancel_deploy(abandon(state, row, f"cancelled by run {run.number}"))
+                    await progress.cancel_deploy(roll_back_or_fail(state, row, f"cancelled by run {run.number}"))
                 except StepFailed as refusal:
                     await progress.line(f"deploy {row.number} of an earlier run was not cancelled: {refusal}")
             index = await self._fsm.watch.wait_past(index)
 
 
-def _select_git_values(settings: StackSettings) -> dict[str, str]:
+def _select_pipeline_variables(settings: StackSettings) -> dict[str, str]:
     """Return the values of the variables that are visible in the pipeline.
 
     The stack's own secret variables and the age decryption key are omitted.
@@ -232,7 +234,7 @@ def _find_newer_run(state: State, run: PipelineRun) -> PipelineRun | None:
     return next((each for each in newer if each.reason != "schedule"), None)
 
 
-def _is_chart(state: State, stack: str) -> bool:
+def _is_helm_release(state: State, stack: str) -> bool:
     return find_release_secret(state, stack, stack) is not None
 
 
@@ -244,7 +246,7 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
     stack, rows = run.namespace, list_deploys(state, run.namespace)
     if any(row.source.run_id == run.id for row in rows):
         return []
-    is_chart = _is_chart(state, stack)
+    is_chart = _is_helm_release(state, stack)
     if is_chart and rows and rows[-1].status is StackDeployStatus.ROLLING_BACK and rows[-1].rollback_changes is None:
         return [f"the rollback of deploy {rows[-1].number}"]
     changes = (each for row in rows for each in (*row.changes, *(row.rollback_changes or ())))
@@ -257,14 +259,14 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
     ]
 
 
-def _make_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
+def _make_run_token_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
     """Return the API token claims for a run of `pipeline`. Raises `StepFailed`.
 
     The `pipeline` row may be outdated, so the owner is looked up in `state`.
     """
     owner = owners.find_owner(state, "pipeline", pipeline.name)
     if owner is None:
-        raise StepFailed(f"the stack's owner was deleted; {advise_adoption(state, pipeline)}")
+        raise StepFailed(f"the stack's owner was deleted; {format_ownership_hint(state, pipeline)}")
     if state.feature_level < OWNERS and pipeline.owner is not None:
         owner = pipeline.owner
     return run_tokens.RunClaims(run.id, run.attempt, owner)

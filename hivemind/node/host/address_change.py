@@ -14,7 +14,7 @@ from ipaddress import ip_address
 import structlog
 import trio
 
-from consensus.clock import read_machine_s
+from consensus.clock import read_system_time_s
 from consensus.replica.state_machine import StateMachine
 from hivemind.config import DaemonConfig
 from hivemind.own_address import LOOPBACK, find_interface, own_address
@@ -58,12 +58,12 @@ class AddressChangeWatcher:
         candidate, since_s = None, 0.0
         while self._config.is_address_automatic:
             await trio.sleep(POLL_S)
-            found, now_s = self._find_replacement(), trio.current_time()
+            found, now_s = self._find_new_address(), trio.current_time()
             if found != candidate:
                 candidate, since_s = found, now_s
             elif found is not None and now_s >= since_s + SETTLE_S:
                 # A starting daemon knows only the machine's time, and exits if its certificate seems expired.
-                if self._is_expired(read_machine_s()):
+                if self._is_expired(read_system_time_s()):
                     log.error("daemon_not_restarted", reason=_EXPIRED)
                     record_problem("daemon_not_restarted", _EXPIRED)
                 else:
@@ -76,7 +76,7 @@ class AddressChangeWatcher:
         address = self._config.advertise
         if not self._was_local or find_interface(address) is not None:
             return ""
-        if self._config.is_address_automatic and self._is_expired(read_machine_s()):
+        if self._config.is_address_automatic and self._is_expired(read_system_time_s()):
             advice = f"Check its clock: {_EXPIRED}"
         elif self._config.is_address_automatic:
             advice = "Check its network; the daemon switches to a new address automatically"
@@ -84,7 +84,7 @@ class AddressChangeWatcher:
             advice = "Restore that address, or correct the settings `advertise` and `bind` and restart the daemon"
         return f"its machine no longer has the address {address}. {advice}"
 
-    def _find_replacement(self) -> str | None:
+    def _find_new_address(self) -> str | None:
         current, found, state = self._config.advertise, own_address(self._config.bind), self._fsm.state
         # Without a lease, an interface may be left with a link-local or a floating address.
         if found in (current, LOOPBACK) or ip_address(found).is_link_local or found in state.addresses:

@@ -71,7 +71,7 @@ class ContainerNetwork:
         Otherwise, after a reboot, a container that started before the overlay would count as serving although other
         nodes could not reach it.
         """
-        await self._overlay.wait_set_up()
+        await self._overlay.wait_for_initial_setup()
         await self._packet_rules.admit(task_id)
 
     async def remove(self) -> None:

@@ -13,7 +13,7 @@ from hivemind.cluster import known_peers, last_time
 from hivemind.lifecycle.errors import StartupError
 from hivemind.node.host import stored_engine
 from hivemind.peer import identity
-from runtime.registry.garbage_collection import sole_copies
+from runtime.registry.garbage_collection import list_images_only_on_node
 from runtime.volumes.pool import location
 
 log = structlog.get_logger()
@@ -37,7 +37,7 @@ def refuse_foreign_files(data_dir: Path) -> None:
             raise StartupError(f"data_dir: expected a directory of its own; the files in {folder} would be deleted")
 
 
-def place_pool(data_dir: Path, pool_dir: Path | None) -> None:
+def place_storage_pool(data_dir: Path, pool_dir: Path | None) -> None:
     """Put the storage pool in the configured directory.
 
     Raises `StartupError` if that would leave an existing pool's data behind.
@@ -61,7 +61,7 @@ def forget_cluster(data_dir: Path, state: State, node_id: str) -> None:
     (data_dir / known_peers.FILE).unlink(missing_ok=True)
     (data_dir / last_time.FILE).unlink(missing_ok=True)
     stored_engine.forget(data_dir)
-    if images := sorted({row.id for row, _ in sole_copies(state, node_id)}):
+    if images := sorted({row.id for row, _ in list_images_only_on_node(state, node_id)}):
         log.warning("left_with_images", images=images, folder=str(data_dir / "registry"))
     else:
         shutil.rmtree(data_dir / "registry", ignore_errors=True)

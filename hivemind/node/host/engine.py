@@ -71,18 +71,22 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
     identity = await _load_identity(config.data_dir)
     memory = None if identity is None else await _load_previous_engine(config, identity)
     if identity is None or memory is None:
-        return await _choose(config)
+        return await _choose_new_engine(config)
     name: EngineName = "process" if memory.facts.engine == "process" else "docker"
     docker_host = config.docker_host or os.environ.get("DOCKER_HOST") or memory.docker_host or None
     engine = await open_engine(
-        name, docker_host=docker_host, data_dir=_folder(config), address=config.advertise, reserve=_reserve(config)
+        name,
+        docker_host=docker_host,
+        data_dir=_folder(config),
+        address=config.advertise,
+        reserve=_make_system_reserve(config),
     )
     if asked not in ("auto", name):
         try:
-            await _check_unused(engine, identity, asked)
+            await _check_engine_unused(engine, identity, asked)
         finally:
             await engine.aclose()
-        return await _choose(config)
+        return await _choose_new_engine(config)
     if name == "docker":
         await _stop_fallback_processes(config)
     try:
@@ -90,7 +94,7 @@ async def find_engine(config: DaemonConfig) -> NodeEngine:
         return NodeEngine(engine, await engine.info())
     except EngineUnavailable as error:
         log.warning("engine_unavailable", engine=name, reason=str(error), action="the node waits for it")
-        return NodeEngine(engine, _info_of(memory.facts), memory)
+        return NodeEngine(engine, _make_engine_info(memory.facts), memory)
 
 
 def _requested_engine(config: DaemonConfig) -> EngineKind:
@@ -100,7 +104,7 @@ def _requested_engine(config: DaemonConfig) -> EngineKind:
     return "process" if config.runtime == "process" else "docker"
 
 
-def _reserve(config: DaemonConfig) -> Reserve:
+def _make_system_reserve(config: DaemonConfig) -> Reserve:
     return Reserve(ReserveSettings(config.reserved_memory, config.reserved_pids))
 
 
@@ -108,7 +112,7 @@ def _folder(config: DaemonConfig) -> Path:
     return config.data_dir / "engine"
 
 
-async def _choose(config: DaemonConfig) -> NodeEngine:
+async def _choose_new_engine(config: DaemonConfig) -> NodeEngine:
     """Select a new node's engine.
 
     When running as a system service, do not fall back to the embedded engine if an installed engine is merely down.
@@ -121,7 +125,7 @@ async def _choose(config: DaemonConfig) -> NodeEngine:
             docker_host=config.docker_host,
             data_dir=_folder(config),
             address=config.advertise,
-            reserve=_reserve(config),
+            reserve=_make_system_reserve(config),
         )
     except EngineUnavailable as error:
         if not installed:
@@ -168,7 +172,7 @@ async def _has_docker_containers(identity: Identity) -> bool:
         await docker.aclose()
 
 
-async def _check_unused(engine: Engine, identity: Identity, asked: str) -> None:
+async def _check_engine_unused(engine: Engine, identity: Identity, asked: str) -> None:
     """Raise `EngineInUse` unless `engine` confirms that it has no containers or volumes of this node."""
     own = labels.own_labels(identity.cluster_id, identity.node_id)
     try:
@@ -196,7 +200,7 @@ async def _stop_fallback_processes(config: DaemonConfig) -> None:
         await embedded.remove(task.engine_id, force=True)
 
 
-def _info_of(facts: NodeFacts) -> EngineInfo:
+def _make_engine_info(facts: NodeFacts) -> EngineInfo:
     return EngineInfo(
         name=facts.engine,
         version=facts.engine_version,

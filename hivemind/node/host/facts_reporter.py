@@ -51,7 +51,7 @@ class _MachineResources(Struct, frozen=True):
         )
 
 
-def _read_machine(data_dir: Path) -> _MachineResources:
+def _read_machine_resources(data_dir: Path) -> _MachineResources:
     memory, disk = psutil.virtual_memory(), psutil.disk_usage(str(data_dir))
     return _MachineResources(psutil.cpu_count(), emulated_architectures(), memory.total, disk.total)
 
@@ -85,7 +85,7 @@ class FactsReporter:
         self._conditions = conditions
         self._data_dir = data_dir
         self._outdated = trio.Event()
-        self._machine = _read_machine(data_dir)
+        self._machine = _read_machine_resources(data_dir)
         """The machine's resources at the time the facts were last gathered."""
 
         def due(node: Node) -> ReportFacts | None:
@@ -103,17 +103,17 @@ class FactsReporter:
         self._outdated.set()
 
     async def _refresh_when_outdated(self) -> None:
-        await wait_first(self._engine_returned, self._machine_changed, self._outdated.wait)
+        await wait_first(self._wait_for_engine_recovery, self._wait_for_machine_change, self._outdated.wait)
         self._outdated = trio.Event()
         await self._refresh()
 
-    async def _machine_changed(self) -> None:
+    async def _wait_for_machine_change(self) -> None:
         while True:
             await trio.sleep(POLL_S)
-            if _read_machine(self._data_dir).differs_from(self._machine):
+            if _read_machine_resources(self._data_dir).differs_from(self._machine):
                 return
 
-    async def _engine_returned(self) -> None:
+    async def _wait_for_engine_recovery(self) -> None:
         away = False
         while not away or self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE):
             away = away or self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE)
@@ -129,7 +129,7 @@ class FactsReporter:
             self._conditions.clear(ConditionKind.NO_MEMORY_LIMITS)
         else:
             self._conditions.set(ConditionKind.NO_MEMORY_LIMITS, _NO_MEMORY_LIMITS)
-        self._machine, facts = _read_machine(self._data_dir), self._gather(info)
+        self._machine, facts = _read_machine_resources(self._data_dir), self._gather(info)
         if facts == self._facts:
             return
         self._facts = facts

@@ -30,28 +30,30 @@ async def end_predecessors(data_dir: Path, cluster_id: str, node_id: str, previo
     """
     own = node_memory_folder(cluster_id, f"proxy-{node_id}").path
     try:
-        for folder in await trio.to_thread.run_sync(_list_folders, "????????????-proxy-*"):
+        for folder in await trio.to_thread.run_sync(_list_tmpfs_folders, "????????????-proxy-*"):
             cluster, _, name = folder.name.split("-", 2)
             proxy = Haproxy(folder, Path())
             requests = None if folder == own else proxy.find_log()
-            if requests is not None and _is_replaced(requests, data_dir, is_restored=cluster == previous_cluster[:12]):
+            if requests is not None and _is_replaced_nodes_proxy(
+                requests, data_dir, is_restored=cluster == previous_cluster[:12]
+            ):
                 log.info("earlier_node_ended", cluster=cluster, node=name)
                 await cleanup.remove_all(cleanup.find_folder(cluster, name))
                 await proxy.stop(at_once=True)
                 await trio.to_thread.run_sync(MemoryFolder(folder).remove)
         pattern = f"{previous_cluster[:12]}-addresses-*"
-        for folder in await trio.to_thread.run_sync(_list_folders, pattern) if previous_cluster else ():
-            if await trio.to_thread.run_sync(_is_abandoned, folder):
+        for folder in await trio.to_thread.run_sync(_list_tmpfs_folders, pattern) if previous_cluster else ():
+            if await trio.to_thread.run_sync(_is_address_lease_stale, folder):
                 await cleanup.remove_all(MemoryFolder(folder))
     except OSError as error:
         log.warning("earlier_node_not_ended", reason=str(error))
 
 
-def _list_folders(pattern: str) -> list[Path]:
+def _list_tmpfs_folders(pattern: str) -> list[Path]:
     return sorted(default_path("").glob(pattern))
 
 
-def _is_replaced(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
+def _is_replaced_nodes_proxy(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
     """Return whether a proxy belongs to a node that this node replaces.
 
     `requests` is the proxy's access log, which is two levels below its node's data directory.
@@ -60,6 +62,6 @@ def _is_replaced(requests: Path, data_dir: Path, *, is_restored: bool) -> bool:
     return former == data_dir.resolve() or (is_restored and find_daemon_pid(former) is None)
 
 
-def _is_abandoned(folder: Path) -> bool:
+def _is_address_lease_stale(folder: Path) -> bool:
     lease = folder / vrrp.LEASE_FILE
     return lease.exists() and time.time() - lease.stat().st_mtime > _LEASE_ABANDONED_S

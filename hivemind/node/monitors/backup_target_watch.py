@@ -18,7 +18,7 @@ from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import BackupSchedule
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases.catalog import Chunk, parse_entry
@@ -49,14 +49,14 @@ def find_foreign_write(names: Iterable[str], own_mark: str, since_s: float, now_
     """
     times_s = []
     for text in names:
-        if (name := parse_name(text)) is not None and not name.may_be_of(own_mark):
+        if (name := parse_name(text)) is not None and not name.may_belong_to(own_mark):
             times_s.append(name.began_s)
         elif isinstance(chunk := parse_entry(text), Chunk) and chunk.history.owner != own_mark:
             times_s.append(chunk.until_ms / 1000)
     return max((at_s for at_s in times_s if max(since_s, now_s - RECENT_S) < at_s < now_s + _AHEAD_S), default=None)
 
 
-def describe_sharing(schedule: BackupSchedule, at_s: float) -> Problem:
+def describe_shared_target(schedule: BackupSchedule, at_s: float) -> Problem:
     message = (
         f"another cluster wrote to the target of backup schedule {schedule.name} at"
         f" {format_utc(at_s)[:16].replace('T', ' ')} UTC. If one of the two was restored from the other, both may serve"
@@ -92,16 +92,16 @@ class BackupTargetWatch:
             if trio.current_time() >= all_due_s:
                 due, all_due_s = sorted(schedules), trio.current_time() + CHECK_INTERVAL_S
             else:
-                due = [name for name, new in schedules.items() if _has_changed(before.get(name, new), new)]
+                due = [name for name, new in schedules.items() if _has_new_backup_or_spec(before.get(name, new), new)]
             before = schedules
             # Check sequentially, because each WAL listing uses memory.
             for name in due:
                 with catch_and_report(f"backup schedule {name}"):
-                    await self._check(name)
+                    await self._check_schedule_target(name)
             with trio.move_on_at(all_due_s):
                 await self._fsm.wait_for_change(backup_schedules=schedules)
 
-    async def _check(self, name: str) -> None:
+    async def _check_schedule_target(self, name: str) -> None:
         state = self._fsm.state
         schedule = state.backup_schedules.get(name)
         if schedule is None or state.cluster is None or state.feature_level < ALERT_KINDS_SINCE[_KIND]:
@@ -113,7 +113,7 @@ class BackupTargetWatch:
         if not schedule.spec.suspended:
             try:
                 with trio.fail_after(_LISTING_S):
-                    names = await self._list_names(schedule)
+                    names = await self._list_object_names(schedule)
             except (StoreError, trio.TooSlowError) as error:
                 # If the schedule needs to list its target, its backups report this.
                 log.info("backup_target_not_checked", schedule=name, reason=str(error) or "no response")
@@ -123,13 +123,13 @@ class BackupTargetWatch:
             mark = self._backups.mark_owner(schedule)
             at_s = await trio.to_thread.run_sync(find_foreign_write, names, mark, since_s, clock.now_s())
         if name in self._fsm.state.backup_schedules:
-            problem = None if at_s is None else describe_sharing(schedule, at_s)
-            await try_commands(self._proposer, reconcile_alert(self._fsm.state, _KIND, name, problem, clock.now_s()))
+            problem = None if at_s is None else describe_shared_target(schedule, at_s)
+            await try_propose_all(self._proposer, reconcile_alert(self._fsm.state, _KIND, name, problem, clock.now_s()))
 
-    async def _list_names(self, schedule: BackupSchedule) -> list[str]:
+    async def _list_object_names(self, schedule: BackupSchedule) -> list[str]:
         stores = [self._backups.open_store(schedule.spec, folder=folder) for folder in ("", "wal")]
         return [each.name for store in stores for each in await store.stored()]
 
 
-def _has_changed(before: BackupSchedule, now: BackupSchedule) -> bool:
+def _has_new_backup_or_spec(before: BackupSchedule, now: BackupSchedule) -> bool:
     return (before.last_good, before.spec) != (now.last_good, now.spec)

@@ -17,7 +17,7 @@ from consensus import clock, durable
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 
@@ -75,7 +75,7 @@ class Crashes:
         self._in_loop = sum(age_s < LOOP_S for age_s in ages_s)
         self.stable_at_s = trio.current_time() + STABLE_S
 
-    def describe_loop(self) -> str:
+    def describe_crash_loop(self) -> str:
         """Return a description of the current crash loop, or "" if there is none."""
         if self._in_loop < LOOP_CRASHES or trio.current_time() >= self.stable_at_s:
             return ""
@@ -90,7 +90,7 @@ async def report_crashes(
     while True:
         state, problem = fsm.state, None
         if (
-            (loop := crashes.describe_loop())
+            (loop := crashes.describe_crash_loop())
             and node_id in state.nodes
             and state.feature_level >= ALERT_KINDS_SINCE[_KIND]
         ):
@@ -100,7 +100,7 @@ async def report_crashes(
             )
             problem = Problem(Severity.CRITICAL, f"node/{node_id}", message)
         if commands := list(reconcile_alert(state, _KIND, node_id, problem, clock.now_s())):
-            await try_commands(proposer, commands)
+            await try_propose_all(proposer, commands)
         elif not loop:
             return
         await trio.sleep(_RETRY_S)

@@ -12,9 +12,9 @@ import trio
 from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.component_alerts import SAFE_MODE, list_failing_components, name_subject
+from consensus.model.component_alerts import SAFE_MODE, list_failing_components, make_alert_subject
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -63,7 +63,7 @@ class FailureReporter:
             if self._node_id not in self._fsm.state.nodes:
                 await self._fsm.wait_for_change(nodes=self._fsm.state.nodes)
             elif commands := list(self._plan(self._fsm.state)):
-                if await try_commands(self._proposer, commands):
+                if await try_propose_all(self._proposer, commands):
                     pauses.reset()
                 await trio.sleep(pauses.next_s())
             else:
@@ -73,7 +73,7 @@ class FailureReporter:
         problems = self._describe_failures(self._failures.list_current())
         raised = {part for node_id, part in list_failing_components(state.alerts.values()) if node_id == self._node_id}
         for part in sorted(raised | problems.keys()):
-            subject = name_subject(self._node_id, part)
+            subject = make_alert_subject(self._node_id, part)
             yield from reconcile_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), clock.now_s())
 
     def _describe_failures(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:

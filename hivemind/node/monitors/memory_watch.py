@@ -13,7 +13,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.node.oom_kills import OomKill, OomKills
@@ -36,12 +36,12 @@ def describe_kill(node_id: str, kill: OomKill, at_s: float) -> Problem:
         f"{who} ran out of memory at {format_utc(at_s)[:16].replace('T', ' ')} UTC, and the kernel killed"
         f" {f'the process {kill.process}' if kill.process else 'a process'}; `hivemind ps -a` shows the containers"
         " that have exited: give apps memory limits, or the machine more memory. `hivemind alert ack"
-        f" {_KIND.id_of(node_id)}` resolves this alert"
+        f" {_KIND.get_lifecycle_id(node_id)}` resolves this alert"
     )
     return Problem(Severity.WARNING, f"node/{node_id}", message)
 
 
-class MemoryWatch:
+class OomKillWatch:
     """Polls for out-of-memory kills, and raises and resolves their alert.
 
     `caught_up` waits until the local state has caught up with the leader.
@@ -72,16 +72,16 @@ class MemoryWatch:
                     log.warning("out_of_memory", of_containers=kill.of_containers, killed=kill.process)
                     self._last_kill_s = clock.now_s()
                     self._unreported = describe_kill(self._node_id, kill, self._last_kill_s)
-                await self._report()
+                await self._update_alert()
                 await trio.sleep(CHECK_INTERVAL_S)
 
-    async def _report(self) -> None:
+    async def _update_alert(self) -> None:
         state, now_s = self._fsm.state, clock.now_s()
         if state.feature_level < ALERT_KINDS_SINCE[_KIND] or self._node_id not in state.nodes:
             return
-        alert = state.alerts.get(_KIND.id_of(self._node_id))
+        alert = state.alerts.get(_KIND.get_lifecycle_id(self._node_id))
         is_over = alert is not None and now_s - max(alert.created_at_s, self._last_kill_s) >= ALERT_DURATION_S
         if self._unreported is not None or is_over:
             commands = list(reconcile_alert(state, _KIND, self._node_id, self._unreported, now_s))
-            if await try_commands(self._proposer, commands):
+            if await try_propose_all(self._proposer, commands):
                 self._unreported = None

@@ -9,18 +9,18 @@ import trio
 from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.copy_record import live_id
+from consensus.model.copy_record import live_copy_id
 from consensus.model.namespace import short
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.volume_groups import merge_policies
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.volumes.mirrors.node import NodeMirrors
-from runtime.volumes.mirrors.sender import Link
+from runtime.volumes.mirrors.node import NodeVolumeReplication
+from runtime.volumes.mirrors.sender import ReplicationLink
 
 CHECK_INTERVAL_S = 2.0
 REFRESH_S = 60.0
@@ -33,7 +33,7 @@ _KIND = AlertKind.COPY_LATE
 
 
 def plan(
-    state: State, links: Iterable[tuple[VolumeGroup, Link]], now_s: float, *, refresh: bool
+    state: State, links: Iterable[tuple[VolumeGroup, ReplicationLink]], now_s: float, *, refresh: bool
 ) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that bring the lag alerts in line with the state of the replication links.
 
@@ -43,16 +43,16 @@ def plan(
         if is_lost_or_removed(state, link.node_id) or any(name not in state.volumes for name in group.keys):
             continue
         limit_s = max(merge_policies(state, group.volumes).max_loss_s, MIN_LAG_THRESHOLD_S)
-        cause = _find_cause(group, link, now_s, limit_s)
+        cause = _find_lag_cause(group, link, now_s, limit_s)
         # A link that has only just started does not prove yet that the mirror has recovered.
         if cause or (link.delivered is not None and not link.problem):
-            problem = _describe(group, link.node_id, cause) if cause else None
+            problem = _make_lag_problem(group, link.node_id, cause) if cause else None
             yield from reconcile_alert(
-                state, _KIND, live_id(group.volumes[0], link.node_id), problem, clock.now_s(), refresh=refresh
+                state, _KIND, live_copy_id(group.volumes[0], link.node_id), problem, clock.now_s(), refresh=refresh
             )
 
 
-def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) -> str:
+def _find_lag_cause(group: VolumeGroup, link: ReplicationLink, now_s: float, limit_s: float) -> str:
     """Return why the mirror is lagging, or "" if it is not."""
     is_behind = now_s - (link.began_s if link.delivered is None else link.delivered.at_s) > limit_s
     if link.problem:
@@ -65,7 +65,7 @@ def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) ->
     return ""
 
 
-def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
+def _make_lag_problem(group: VolumeGroup, node_id: str, cause: str) -> Problem:
     names = ", ".join(f"{group.namespace}/{short(name)}" for name in group.volumes[:3])
     more = f" and {len(group.keys) - 3} more" if len(group.keys) > 3 else ""
     message = (
@@ -76,7 +76,7 @@ def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
 
 
 class MirrorWatch:
-    def __init__(self, fsm: StateMachine, proposer: Proposer, mirrors: NodeMirrors) -> None:
+    def __init__(self, fsm: StateMachine, proposer: Proposer, mirrors: NodeVolumeReplication) -> None:
         self._fsm = fsm
         self._proposer = proposer
         self._mirrors = mirrors
@@ -85,10 +85,10 @@ class MirrorWatch:
         """Run until cancelled."""
         refresh_at_s = -float("inf")
         while True:
-            await self._mirrors.wait_for_groups()
+            await self._mirrors.wait_until_writer()
             await trio.sleep(CHECK_INTERVAL_S)
             now_s = trio.current_time()
             commands = list(plan(self._fsm.state, self._mirrors.list_links(), now_s, refresh=now_s >= refresh_at_s))
             if commands:
                 refresh_at_s = now_s + REFRESH_S
-            await try_commands(self._proposer, commands)
+            await try_propose_all(self._proposer, commands)

@@ -12,7 +12,7 @@ from hivemind.observability import gossip_metrics, metrics
 from hivemind.observability.component_metrics import collect_component_metrics
 from hivemind.observability.container_metrics import collect_usage_metrics
 from hivemind.observability.dns_metrics import collect_dns_metrics
-from hivemind.observability.mirror_metrics import collect_copy_metrics
+from hivemind.observability.mirror_metrics import collect_mirror_lag_metrics
 from hivemind.observability.request_metrics import collect_request_metrics
 from membership import Membership
 
@@ -38,7 +38,7 @@ def make_metrics(
     figures.add("health", collect_component_metrics(cluster.failures))
     figures.add("node", metrics.collect_machine_metrics(lambda: containers.vitals.newest))
     figures.add("node", metrics.collect_image_metrics(images.cleaner.counts))
-    figures.add("node", collect_copy_metrics(containers.mirrors.list_lags))
+    figures.add("node", collect_mirror_lag_metrics(containers.mirrors.list_lags))
     figures.add("container", collect_usage_metrics(lambda: containers.usage.newest))
     figures.add("container", collect_request_metrics(lambda: proxy.figures.totals.apps))
     figures.add("network", metrics.collect_policy_metrics(lambda: network.packet_rules.counts))

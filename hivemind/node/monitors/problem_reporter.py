@@ -13,9 +13,9 @@ import trio
 from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.component_alerts import name_subject, split_subject
+from consensus.model.component_alerts import make_alert_subject, split_alert_subject
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -32,14 +32,16 @@ def plan(
     state: State, node_id: str, lasting: Mapping[str, Sequence[str]], *, refresh: bool
 ) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that make the node's alerts match `lasting`, which maps event names to reasons."""
-    problems = {event.replace("_", "-"): _describe(node_id, event, reasons) for event, reasons in lasting.items()}
-    subjects = (split_subject(alert.topic[1]) for alert in state.list_alerts(_KIND))
+    problems = {
+        event.replace("_", "-"): _make_node_problem(node_id, event, reasons) for event, reasons in lasting.items()
+    }
+    subjects = (split_alert_subject(alert.topic[1]) for alert in state.list_alerts(_KIND))
     for name in sorted({name for owner, name in subjects if owner == node_id} | problems.keys()):
-        subject = name_subject(node_id, name)
+        subject = make_alert_subject(node_id, name)
         yield from reconcile_alert(state, _KIND, subject, problems.get(name), clock.now_s(), refresh=refresh)
 
 
-def _describe(node_id: str, event: str, reasons: Sequence[str]) -> Problem:
+def _make_node_problem(node_id: str, event: str, reasons: Sequence[str]) -> Problem:
     failure, step = DESCRIPTIONS[event]
     named = [reason[:_MAX_REASON_LENGTH] for reason in reasons[:_MAX_REASONS]]
     if reasons[_MAX_REASONS:]:
@@ -76,7 +78,7 @@ class ProblemReporter:
             lasting = self._problems.list_lasting() if self._node_id in self._fsm.state.nodes else {}
             if commands := list(plan(self._fsm.state, self._node_id, lasting, refresh=now_s >= refresh_at_s)):
                 refresh_at_s = now_s + REFRESH_S
-                await try_commands(self._proposer, commands)
+                await try_propose_all(self._proposer, commands)
             else:
                 await self._problems.wait_for_any()
             await trio.sleep(CHECK_S)

@@ -12,13 +12,13 @@ from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.copy_record import is_pooled, live_id
+from consensus.model.copy_record import is_pooled, live_copy_id
 from consensus.model.namespace import format_for_command, short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, list_full_volumes
-from consensus.replica.background_proposals import try_commands
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -38,7 +38,7 @@ _KIND = AlertKind.VOLUME_FULL
 _MAX_LISTED_APPS = 3
 
 
-def describe_space(
+def describe_low_space(
     volume: Volume, node_id: str, users: Sequence[str], disk: Disk, *, raised: bool, pooled: bool = False
 ) -> Problem | None:
     """Return the alert for a volume that is low on space, or None if it has enough.
@@ -89,13 +89,13 @@ def plan(
     """
 
     def plan_volume(name: str) -> Iterator[RaiseAlert | ResolveAlert]:
-        subject, volume, disk = live_id(name, node_id), state.volumes.get(name), disks[name]
-        alert, problem = state.alerts.get(_KIND.id_of(subject)), None
+        subject, volume, disk = live_copy_id(name, node_id), state.volumes.get(name), disks[name]
+        alert, problem = state.alerts.get(_KIND.get_lifecycle_id(subject)), None
         if volume is not None and disk is not None:
             users = sorted({short(task.app) for task in writers.get(name, ())})
             copy = find_live_copy(state, name, node_id)
             pooled = copy is not None and is_pooled(copy.engine_name)
-            problem = describe_space(volume, node_id, users, disk, raised=alert is not None, pooled=pooled)
+            problem = describe_low_space(volume, node_id, users, disk, raised=alert is not None, pooled=pooled)
         return reconcile_alert(state, _KIND, subject, problem, clock.now_s(), refresh=refresh)
 
     return collect("volume", sorted(disks), plan_volume)
@@ -134,9 +134,9 @@ class VolumeWatch:
                 await trio.sleep(CHECK_INTERVAL_S)
                 state = self._fsm.state
                 if state.feature_level >= ALERT_KINDS_SINCE[_KIND] and not is_lost_or_removed(state, self._node_id):
-                    await self._check(state, nursery)
+                    await self._check_free_space(state, nursery)
 
-    async def _check(self, state: State, nursery: trio.Nursery) -> None:
+    async def _check_free_space(self, state: State, nursery: trio.Nursery) -> None:
         inputs = state.tasks, state.specs, state.volumes, state.app_volumes, state.task_volumes
         if self._inputs is None or any(map(operator.is_not, inputs, self._inputs)):
             self._writers, self._inputs = map_writers(state, self._node_id), inputs
@@ -148,7 +148,7 @@ class VolumeWatch:
         refresh = trio.current_time() >= self._refresh_at_s
         if refresh:
             self._refresh_at_s = trio.current_time() + REFRESH_S
-        await try_commands(self._proposer, plan(state, self._node_id, writers, self._space.disks, refresh=refresh))
+        await try_propose_all(self._proposer, plan(state, self._node_id, writers, self._space.disks, refresh=refresh))
 
     async def _refresh_directories(self, state: State, watched: Mapping[str, Sequence[Task]]) -> None:
         """Look up the volumes' directories in the engine, but only after a change that may have moved them."""

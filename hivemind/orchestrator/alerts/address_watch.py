@@ -16,12 +16,12 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus, format_node_ids
 from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
-from consensus.queries.network.addresses import list_candidates
-from consensus.replica.background_proposals import try_commands
+from consensus.queries.network.addresses import list_candidate_nodes
+from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.addresses.listeners import AddressChanges
 from runtime.addresses.services import ADDRESS_STATUS, AddressStatus
@@ -43,11 +43,11 @@ AddressStatuses = Mapping[str, Mapping[str, AddressStatus]]
 """Address statuses by node id and address. Nodes that did not respond are missing."""
 
 
-def list_watched(state: State) -> list[FloatingAddress]:
+def list_lan_addresses(state: State) -> list[FloatingAddress]:
     return [row for _, row in sorted(state.addresses.items()) if row.provider is None and not row.suspended]
 
 
-class Observer:
+class AddressAlertPlanner:
     """Turns poll results into commands, tracking how long each problem has persisted. Does no I/O."""
 
     def __init__(self) -> None:
@@ -55,14 +55,14 @@ class Observer:
 
     def plan(self, state: State, answers: AddressStatuses, now_s: float, wall_s: float) -> list[AnyCommand]:
         """Return the commands for one round of responses. `wall_s` is Unix time."""
-        rows, before, self._since_s = list_watched(state), self._since_s, {}
+        rows, before, self._since_s = list_lan_addresses(state), self._since_s, {}
         commands: list[AnyCommand] = [*resolve_alerts(state, _KINDS, kept={row.address for row in rows})]
         for row in rows:
             found = {node_id: each[row.address] for node_id, each in answers.items() if row.address in each}
             holders = sorted(node_id for node_id, status in found.items() if status.held)
             if len(holders) == 1 and holders[0] != row.announced_at:
                 commands.append(AnnounceHolder(row.address, holders[0]))
-            for kind, message in _evaluate(state, row, found, holders):
+            for kind, message in _evaluate_address_alerts(state, row, found, holders):
                 problem = Problem(Severity.CRITICAL, f"address/{row.address}", message) if message else None
                 if problem is not None:
                     self._since_s[kind, row.address] = since_s = before.get((kind, row.address), now_s)
@@ -72,7 +72,7 @@ class Observer:
         return commands
 
 
-def _evaluate(
+def _evaluate_address_alerts(
     state: State, row: FloatingAddress, found: Mapping[str, AddressStatus], holders: list[str]
 ) -> Iterator[tuple[AlertKind, str]]:
     """Yield (alert kind, message) for an address. The message is "" if that alert does not apply.
@@ -84,7 +84,7 @@ def _evaluate(
         " firewall may drop VRRP (IP protocol 112) between them, or they are not on the same LAN"
     )
     yield AlertKind.ADDRESS_CONTESTED, contested if len(holders) > 1 else ""
-    candidates = list_candidates(state, row)
+    candidates = list_candidate_nodes(state, row)
     silent = [node for node in candidates if node.id not in found]
     # A silent node may still hold the address, because keepalived outlives its daemon. A healthy node that has not
     # taken the address suggests such a holder.
@@ -130,15 +130,15 @@ class AddressWatch:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, self._lead)
+        await run_while_leader(self._raft, self._lead)
 
     async def _lead(self, term: int) -> None:
-        observer = Observer()
+        observer = AddressAlertPlanner()
         while True:
             changed, answers = self._changes.watch(), await self._poll_nodes()
             commands = observer.plan(self._fsm.state, answers, trio.current_time(), self._wall_s())
-            await try_commands(self._proposer, commands)
-            if commands or list_watched(self._fsm.state):
+            await try_propose_all(self._proposer, commands)
+            if commands or list_lan_addresses(self._fsm.state):
                 await trio.sleep(POLL_INTERVAL_S)
             else:
                 await changed.wait()
@@ -152,7 +152,7 @@ class AddressWatch:
             except GatewayError as error:
                 log.debug("addresses_not_reported", node=node_id, reason=str(error))
 
-        candidates = (node for row in list_watched(state) for node in list_candidates(state, row))
+        candidates = (node for row in list_lan_addresses(state) for node in list_candidate_nodes(state, row))
         async with trio.open_nursery() as nursery:
             for node_id in sorted({node.id for node in candidates if node.status is not NodeStatus.LOST}):
                 nursery.start_soon(ask, node_id)

@@ -12,8 +12,8 @@ from itertools import islice
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
-from consensus.model.component_alerts import list_failing_components, name_subject, split_subject
-from consensus.model.copy_record import live_id
+from consensus.model.component_alerts import list_failing_components, make_alert_subject, split_alert_subject
+from consensus.model.copy_record import live_copy_id
 from consensus.model.namespace import format_for_command
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.task import Health, Task, TaskState
@@ -25,7 +25,7 @@ from consensus.queries.network.domain_health import (
 )
 from consensus.queries.nodes.drain import omit_waiting_successors
 from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member, list_full_volumes
-from consensus.queries.volumes.volume_groups import list_unwatched_copies
+from consensus.queries.volumes.volume_groups import list_orphaned_lag_alerts
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import job_alerts
@@ -67,54 +67,54 @@ def plan(
 
     def plan_app(name: str) -> Iterator[RaiseAlert | ResolveAlert]:
         app = state.apps.get(name)
-        failing = None if app is None else _app_problem(state, app)
-        if failing is None and app is not None and not _is_steady(state, app, wall_s):
-            failing = _raised_problem(state, AlertKind.APP_FAILING, name)
-        failed_rollout = None if app is None else _rollout_problem(state, app)
+        failing = None if app is None else _find_failing_replicas_problem(state, app)
+        if failing is None and app is not None and not _are_restarted_replicas_stable(state, app, wall_s):
+            failing = _get_existing_alert_problem(state, AlertKind.APP_FAILING, name)
+        failed_rollout = None if app is None else _find_failed_rollout_problem(state, app)
         yield from reconcile_alert(state, AlertKind.APP_FAILING, name, failing, wall_s, refresh=refresh)
         # An app without a working replica already has an alert, so skip the one about its site.
         is_down = failing is not None and failing.severity is Severity.CRITICAL
-        site = None if app is None or is_down else _site_problem(state, app)
+        site = None if app is None or is_down else _find_route_error_problem(state, app)
         yield from reconcile_alert(state, AlertKind.SITE_FAILING, name, site, wall_s, refresh=refresh)
         yield from reconcile_alert(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
         yield from reconcile_alert(
-            state, AlertKind.DATA_LEFT_BEHIND, name, _data_problem(state, name), wall_s, refresh=refresh
+            state, AlertKind.DATA_LEFT_BEHIND, name, _find_abandoned_data_problem(state, name), wall_s, refresh=refresh
         )
 
     unalerted = (
         app
         for app in state.list_terms(lookups.FAILING_DOMAINS_BY_APP)
-        if AlertKind.SITE_FAILING.id_of(app) not in state.alerts
+        if AlertKind.SITE_FAILING.get_lifecycle_id(app) not in state.alerts
     )
-    commands = collect("app", sorted({*apps, *unalerted, *(apps_with_alerts(state) if recheck else ())}), plan_app)
-    commands += reconcile_alerts(state, _NODE_ALERT_KINDS, dict(_node_problems(state)), wall_s, refresh=refresh)
+    commands = collect("app", sorted({*apps, *unalerted, *(list_apps_with_alerts(state) if recheck else ())}), plan_app)
+    commands += reconcile_alerts(state, _NODE_ALERT_KINDS, dict(_list_node_problems(state)), wall_s, refresh=refresh)
     # Each node resolves the alerts about its own components. Do it here for nodes that are gone.
     for node_id, part in list_failing_components(state.list_alerts(AlertKind.PART_FAILED)):
         if node_id not in state.nodes:
-            commands.append(ResolveAlert(AlertKind.PART_FAILED.id_of(name_subject(node_id, part))))
+            commands.append(ResolveAlert(AlertKind.PART_FAILED.get_lifecycle_id(make_alert_subject(node_id, part))))
     for alert in state.list_alerts(AlertKind.NODE_PROBLEM):
-        if not is_member(state, split_subject(alert.topic[1])[0]):
+        if not is_member(state, split_alert_subject(alert.topic[1])[0]):
             commands.append(ResolveAlert(alert.id))
     # Likewise for full volumes, which nobody measures while their node is unreachable.
     for volume, node_id in list_full_volumes(state):
         if is_lost_or_removed(state, node_id):
-            commands.append(ResolveAlert(AlertKind.VOLUME_FULL.id_of(live_id(volume, node_id))))
-    commands += [ResolveAlert(alert.id) for alert in list_unwatched_copies(state)]
-    return [*commands, *job_alerts.plan_deleted(state)]
+            commands.append(ResolveAlert(AlertKind.VOLUME_FULL.get_lifecycle_id(live_copy_id(volume, node_id))))
+    commands += [ResolveAlert(alert.id) for alert in list_orphaned_lag_alerts(state)]
+    return [*commands, *job_alerts.resolve_deleted_job_alerts(state)]
 
 
-def apps_with_alerts(state: State) -> Iterator[str]:
+def list_apps_with_alerts(state: State) -> Iterator[str]:
     """Yield the names of the apps that have an alert, once per alert."""
     for kind in _APP_ALERT_KINDS:
-        yield from (state.alerts[key].topic[1] for key in state.get_members(lookups.ALERTS_BY_KIND, kind))
+        yield from (state.alerts[key].topic[1] for key in state.get_indexed_keys(lookups.ALERTS_BY_KIND, kind))
 
 
-def _raised_problem(state: State, kind: AlertKind, subject: str) -> Problem | None:
-    alert = state.alerts.get(kind.id_of(subject))
+def _get_existing_alert_problem(state: State, kind: AlertKind, subject: str) -> Problem | None:
+    alert = state.alerts.get(kind.get_lifecycle_id(subject))
     return None if alert is None else Problem(alert.severity, alert.resource, alert.message)
 
 
-def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
+def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
     """Yield the nodes' problems, keyed by (alert kind, node id).
 
     A lost node's conditions are omitted, because its last report is outdated.
@@ -126,10 +126,10 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
                 f" permanently gone, remove it with `hivemind node rm {node.id} --force`"
             )
             yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
-        if node.holds_tasks:
+        if node.has_live_tasks:
             # Missing support for memory limits is not a failure: deploys warn the users who set a limit.
             for condition in (each for each in node.conditions if each.kind in _ALERT_KIND_BY_CONDITION):
-                is_critical = condition.kind.stops_work or condition.kind is ConditionKind.NO_ISOLATION
+                is_critical = condition.kind.blocks_container_starts or condition.kind is ConditionKind.NO_ISOLATION
                 severity = Severity.CRITICAL if is_critical else Severity.WARNING
                 message = f"node {node.id}: {condition.message}"
                 if condition.kind is ConditionKind.ENGINE_UNAVAILABLE:
@@ -141,7 +141,7 @@ def _list_desired_tasks(state: State, app: App) -> list[Task]:
     return [task for task in state.list_app_tasks(app.name) if task.wanted]
 
 
-def _app_problem(state: State, app: App) -> Problem | None:
+def _find_failing_replicas_problem(state: State, app: App) -> Problem | None:
     tasks = omit_waiting_successors(state, _list_desired_tasks(state, app))
     failing = [task for task in tasks if _is_failing(task)]
     if not failing:
@@ -155,7 +155,7 @@ def _app_problem(state: State, app: App) -> Problem | None:
     )
 
 
-def _site_problem(state: State, app: App) -> Problem | None:
+def _find_route_error_problem(state: State, app: App) -> Problem | None:
     """Return the first persistent error of the app's routes, or None.
 
     For a pull request preview the error is only a warning, because it concerns only the pull request's author.
@@ -196,7 +196,7 @@ def _is_failing(task: Task) -> bool:
     return status.state is TaskState.COMPLETED and loops and not status.final
 
 
-def _is_steady(state: State, app: App, wall_s: float) -> bool:
+def _are_restarted_replicas_stable(state: State, app: App, wall_s: float) -> bool:
     """Whether all restarted replicas have served for STEADY_S."""
     for task in _list_desired_tasks(state, app):
         if task.status.unexpected_restarts == 0 or task.status.final:
@@ -206,7 +206,7 @@ def _is_steady(state: State, app: App, wall_s: float) -> bool:
     return True
 
 
-def _data_problem(state: State, app: str) -> Problem | None:
+def _find_abandoned_data_problem(state: State, app: str) -> Problem | None:
     """Return a problem if replicas had to leave anonymous volumes behind, or None.
 
     The problem lasts until a user deletes those volumes or mounts them by name.
@@ -228,7 +228,7 @@ def _data_problem(state: State, app: str) -> Problem | None:
     return Problem(Severity.WARNING, f"app/{app}", message)
 
 
-def _rollout_problem(state: State, app: App) -> Problem | None:
+def _find_failed_rollout_problem(state: State, app: App) -> Problem | None:
     deployment = state.deployments.get(app.failed_rollout)
     if deployment is None:
         return None

@@ -13,7 +13,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.image_scan import scan_key
 from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.apps.image_policy import describe_findings, filter_findings, list_images, list_policies
+from consensus.queries.apps.image_policy import describe_findings, drop_ignored_findings, list_images, list_policies
 from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -27,12 +27,12 @@ def plan(state: State, apps: Collection[str], wall_s: float) -> list[RaiseAlert 
     for name in sorted({*apps, *raised}):
         with catch_and_report(f"app {name}"):
             app = state.apps.get(name)
-            problem = None if app is None else _problem(state, app, wall_s)
+            problem = None if app is None else _find_new_vulnerabilities(state, app, wall_s)
             commands += reconcile_alert(state, _KIND, name, problem, wall_s)
     return commands
 
 
-def _problem(state: State, app: App, wall_s: float) -> Problem | None:
+def _find_new_vulnerabilities(state: State, app: App, wall_s: float) -> Problem | None:
     for image in list_images(app.spec):
         scan = state.image_scans.get(scan_key(image))
         if scan is None or not scan.later:
@@ -41,7 +41,7 @@ def _problem(state: State, app: App, wall_s: float) -> Problem | None:
         for policy in list_policies(state, app.spec.namespace):
             found = [
                 one
-                for one in filter_findings(policy, scan.findings, wall_s)
+                for one in drop_ignored_findings(policy, scan.findings, wall_s)
                 if one.id in later and one.severity > policy.worst_allowed
             ]
             if found:

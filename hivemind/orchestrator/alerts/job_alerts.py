@@ -15,7 +15,7 @@ from consensus.model.run import JobRunStatus, Run
 from consensus.model.schedule import next_due_s
 from consensus.model.task import Task, TaskState
 from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
-from consensus.queries.apps.job_dependencies import explain_hold
+from consensus.queries.apps.job_dependencies import explain_run_blocker
 from consensus.store.state import State
 
 _KIND = AlertKind.JOB_FAILED
@@ -34,36 +34,36 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
 
     Plan these commands on the same state as the pruning of old runs, and propose them before the pruning.
     """
-    if (hold := explain_hold(state, job)) and wall_s >= compute_overdue_s(job):
+    if (hold := explain_run_blocker(state, job)) and wall_s >= compute_overdue_alert_time_s(job):
         headline = f"job {job.name} is overdue"
         message = f"{headline}: its new version {hold}; deploy a fix, or roll back"
         problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=headline)
         yield from reconcile_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
         return
-    run = _find_deciding_run(state, job)
+    run = _find_latest_conclusive_run(state, job)
     has_succeeded = run is not None and run.status is JobRunStatus.SUCCEEDED
     # Resolve the alert if the job has never run: it may have taken the name of a deleted job.
     if job.spec.schedule is None or job.next_number == 1 or has_succeeded:
         yield from reconcile_alert(state, _KIND, job.name, None, wall_s)
     elif run is not None:
-        message = _describe(job, run)
+        message = _describe_failed_run(job, run)
         # `failed_replicas` appends the last log lines to this message when it is raised.
         problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
         yield from reconcile_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
 
 
-def compute_overdue_s(job: Job) -> float:
+def compute_overdue_alert_time_s(job: Job) -> float:
     """Return when a job that waits for its dependencies gets an alert, in Unix seconds; infinity for never."""
     if job.spec.schedule is None or job.spec.suspended:
         return float("inf")
     return next_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s) + _OVERDUE_ALERT_DELAY_S
 
 
-def is_raised(state: State, job: Job) -> bool:
-    return _KIND.id_of(job.name) in state.alerts
+def has_job_alert(state: State, job: Job) -> bool:
+    return _KIND.get_lifecycle_id(job.name) in state.alerts
 
 
-def plan_deleted(state: State) -> list[ResolveAlert]:
+def resolve_deleted_job_alerts(state: State) -> list[ResolveAlert]:
     """Resolve the alerts about jobs that no longer exist."""
     return resolve_alerts(state, [_KIND], kept=state.jobs)
 
@@ -71,13 +71,13 @@ def plan_deleted(state: State) -> list[ResolveAlert]:
 def find_failed_attempt(state: State, alert: Alert) -> Task | None:
     """Return the attempt whose output explains `alert`; None if none has run, or the alert is not about a job."""
     job = state.jobs.get(alert.resource.removeprefix(_RESOURCE)) if alert.topic[0] is _KIND else None
-    run = None if job is None else _find_deciding_run(state, job)
+    run = None if job is None else _find_latest_conclusive_run(state, job)
     ran = [] if run is None else [task for task in state.list_run_tasks(run) if task.status.state >= TaskState.STARTING]
     attempts = (task for task in ran if task.status.state is not TaskState.COMPLETED)
     return max(attempts, key=lambda task: (task.status.state is TaskState.FAILED, task.created_at_s), default=None)
 
 
-def _find_deciding_run(state: State, job: Job) -> Run | None:
+def _find_latest_conclusive_run(state: State, job: Job) -> Run | None:
     """Return the job's newest run that has succeeded or is failing.
 
     Return None if there is no such run, or if a newer run was pruned and so the latest result is unknown.
@@ -90,7 +90,7 @@ def _find_deciding_run(state: State, job: Job) -> Run | None:
     return None
 
 
-def _describe(job: Job, run: Run) -> str:
+def _describe_failed_run(job: Job, run: Run) -> str:
     name, namespace = short(job.name), job.spec.namespace
     outcome = "failed" if run.status is JobRunStatus.FAILED else f"has failed {run.failures} times"
     return (

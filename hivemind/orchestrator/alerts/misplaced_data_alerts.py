@@ -16,19 +16,19 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import DATA_HOLDS
 from consensus.model.alert import Severity
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced, has_secret_in_data_directory
+from consensus.model.misplaced_data import find_misplaced_directory, has_secret_in_data_directory
 from consensus.model.mounts import DataMount
 from consensus.model.secret import SecretUnavailable
 from consensus.model.side_container import SideContainer
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.apps.unresolved_references import OpenSecret
 from consensus.queries.volumes.data_holds import KIND, advise_rescue, list_endangered_tasks
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -61,7 +61,7 @@ class MisplacedDataWatcher:
     async def run(self) -> None:
         """Run until cancelled."""
         await self._watch(below_level=DATA_HOLDS)
-        await while_leading(self._raft, lambda _term: self._watch())
+        await run_while_leader(self._raft, lambda _term: self._watch())
 
     async def _watch(self, *, below_level: float = math.inf) -> None:
         seen: Map[str, Any] = EMPTY
@@ -77,7 +77,7 @@ class MisplacedDataWatcher:
             seen, cluster = state.apps, state.cluster
             del state
             for command in commands:
-                await try_command(self._proposer, command)
+                await try_propose(self._proposer, command)
             await trio.sleep(_PAUSE_S)
             if not (suspects or commands):
                 await self._fsm.wait_for_change(apps=seen, cluster=cluster)
@@ -86,13 +86,13 @@ class MisplacedDataWatcher:
         """Return the commands that update an app's alert. The alert is left alone if the app cannot be checked."""
         with catch_and_report(f"app {key}"):
             try:
-                return list(reconcile_alert(state, KIND, key, self._inspect(state, key), self._wall_s()))
+                return list(reconcile_alert(state, KIND, key, self._find_misplaced_data(state, key), self._wall_s()))
             except SecretUnavailable as error:
                 # For example, this node has not received the new key of a rotation yet.
                 log.info("data_directory_not_checked", app=key, reason=str(error))
         return []
 
-    def _inspect(self, state: State, key: str) -> Problem | None:
+    def _find_misplaced_data(self, state: State, key: str) -> Problem | None:
         def read(mount: DataMount) -> bytes:
             return self._open_secret(state, mount.name, mount.used_version or state.secrets[mount.name].version)
 
@@ -100,6 +100,6 @@ class MisplacedDataWatcher:
             spec = state.resolve_spec(task)
             containers: dict[str, AppSpec | SideContainer] = {"": spec, **{side.name: side for side in spec.sidecars}}
             for name, container in containers.items():
-                if (found := find_misplaced(container, read)) is not None:
+                if (found := find_misplaced_directory(container, read)) is not None:
                     return Problem(Severity.CRITICAL, f"app/{key}", advise_rescue(state, key, name, found))
         return None

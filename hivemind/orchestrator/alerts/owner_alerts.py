@@ -15,13 +15,13 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.ownership import OWNED_TABLES, DelegateKind
 from consensus.queries.alerts import Problem, reconcile_alerts
 from consensus.queries.security.delegates import find_delegate, list_delegates
-from consensus.queries.security.owners import explain_stop, name_subject
-from consensus.queries.security.provider_users import find_lapse_s
-from consensus.replica.background_proposals import try_command
+from consensus.queries.security.owners import explain_stopped_delegate, make_alert_subject
+from consensus.queries.security.provider_users import find_login_expiry_s
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 
 _PERMISSION_TABLES = ("cluster", "users", "roles", "groups", "tenants", "api_keys", "provider_users", "login_providers")
@@ -46,7 +46,7 @@ class OwnerWatcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         inputs: dict[str, Any] = {}
@@ -56,7 +56,7 @@ class OwnerWatcher:
             if self._wall_s() >= lapse_s or any(
                 getattr(state, name) is not inputs[name] for name in _PERMISSION_TABLES
             ):
-                lapse_s = _find_next_lapse_s(state, self._wall_s())
+                lapse_s = _find_next_credential_expiry_s(state, self._wall_s())
                 keys: Iterable[Key] = ((each.kind, each.key) for each in list_delegates(state))
             else:
                 rows = map(state.ownerships.get, state.ownerships.diff(inputs["ownerships"]))
@@ -79,19 +79,23 @@ class OwnerWatcher:
         """
         now_s, stopped, problems = self._wall_s(), set[Key](), {}
         for kind, key in keys:
-            if (delegate := find_delegate(state, kind, key)) and (stop := explain_stop(state, kind, key, now_s)):
+            if (delegate := find_delegate(state, kind, key)) and (
+                stop := explain_stopped_delegate(state, kind, key, now_s)
+            ):
                 severity = Severity.CRITICAL if kind in ("backup-schedule", "alert-receiver") else Severity.WARNING
-                problems[AlertKind.OWNER_LOST, name_subject(kind, key)] = Problem(severity, delegate.resource, stop)
+                problems[AlertKind.OWNER_LOST, make_alert_subject(kind, key)] = Problem(
+                    severity, delegate.resource, stop
+                )
                 stopped.add((kind, key))
             await trio.lowlevel.checkpoint()
         commands = list(reconcile_alerts(state, [AlertKind.OWNER_LOST], problems, now_s))
         for command in commands:
-            await try_command(self._proposer, command)
+            await try_propose(self._proposer, command)
         return stopped, not commands
 
 
-def _find_next_lapse_s(state: State, now_s: float) -> float:
+def _find_next_credential_expiry_s(state: State, now_s: float) -> float:
     """Return when the next API key expires, or the next login at a provider lapses; infinity for never."""
     ends = [key.expires_at_s for key in state.api_keys.values()]
-    ends += [find_lapse_s(state, account) for account in state.provider_users.values()]
+    ends += [find_login_expiry_s(state, account) for account in state.provider_users.values()]
     return min((end_s for end_s in ends if end_s is not None and end_s > now_s), default=math.inf)

@@ -23,12 +23,12 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.apps import unresolved_references as references
 from consensus.queries.apps.unresolved_references import OpenSecret, Unresolved
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -63,7 +63,7 @@ class ReferenceWatcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         seen: dict[str, Map[str, Any]] = dict.fromkeys(_WORKLOADS, EMPTY)
@@ -75,7 +75,7 @@ class ReferenceWatcher:
             # Retry only one unchecked workload per pass, because a missing key may affect every app in the cluster.
             retried = set(undecided[:1])
             changed |= retried | found.keys()
-            found, failed = await self._inspect(state, changed)
+            found, failed = await self._find_unresolved_references(state, changed)
             undecided = [*(key for key in undecided if key not in changed), *sorted(failed)]
             commands = list(_plan(state, found, set(undecided), self._wall_s()))
             # While there are findings, watch these tables too: a new version of a file repairs a job, and the advice
@@ -84,12 +84,14 @@ class ReferenceWatcher:
             seen = {table: getattr(state, table) for table in tables}
             del state, changed
             for command in commands:
-                await try_command(self._proposer, command)
+                await try_propose(self._proposer, command)
             await trio.sleep(_PAUSE_S)
             with trio.move_on_after(0 if commands or retried - failed else _RETRY_S if undecided else math.inf):
                 await self._fsm.wait_for_change(**seen)
 
-    async def _inspect(self, state: State, keys: set[str]) -> tuple[dict[str, list[Unresolved]], set[str]]:
+    async def _find_unresolved_references(
+        self, state: State, keys: set[str]
+    ) -> tuple[dict[str, list[Unresolved]], set[str]]:
         """Return the unresolved references by app or job, and the workloads that could not be fully checked."""
         found: dict[str, list[Unresolved]] = {}
         undecided = set()
@@ -100,7 +102,7 @@ class ReferenceWatcher:
                 try:
                     for version in references.list_mounted_versions(state, spec):
                         found[key] += references.find_in_version(
-                            state, version, self._open_secret, is_expandable=_is_from_files(spec)
+                            state, version, self._open_secret, is_expandable=_is_from_stack_or_chart(spec)
                         )
                     is_checked = True
                 except SecretUnavailable as error:
@@ -116,7 +118,7 @@ def _get_spec(state: State, key: str) -> WorkloadSpec:
     return state.apps[key].spec if key in state.apps else state.jobs[key].spec
 
 
-def _is_from_files(spec: WorkloadSpec) -> bool:
+def _is_from_stack_or_chart(spec: WorkloadSpec) -> bool:
     return STACK_LABEL in spec.labels or RELEASE_LABEL in spec.labels
 
 
@@ -124,21 +126,21 @@ def _plan(
     state: State, found: dict[str, list[Unresolved]], undecided: set[str], wall_s: float
 ) -> Iterator[RaiseAlert | ResolveAlert]:
     # By id, because an alert from before the last node's upgrade has no subject.
-    kept = set(map(_KIND.id_of, found.keys() | undecided))
+    kept = set(map(_KIND.get_lifecycle_id, found.keys() | undecided))
     yield from (ResolveAlert(alert.id) for alert in state.list_alerts(_KIND) if alert.id not in kept)
     # The next deploy of a stack needs the variables of all its services.
     needed: dict[str, list[Unresolved]] = defaultdict(list)
     for key, own in found.items():
-        if _is_from_files(spec := _get_spec(state, key)):
+        if _is_from_stack_or_chart(spec := _get_spec(state, key)):
             needed[spec.namespace] += own
     for key, own in found.items():
         spec, noun = _get_spec(state, key), "app" if key in state.apps else "job"
-        if _is_from_files(spec):
+        if _is_from_stack_or_chart(spec):
             advice = references.advise_for_files(state, spec.namespace, needed[spec.namespace])
         else:
             advice = references.advise_for_spec(spec.namespace, own)
         message = (
-            f"{noun} {key} has the {references.describe(own)}, so it uses publicly known text in place of a secret."
+            f"{noun} {key} has the {references.describe_unresolved(own)}, so it uses publicly known text in place of a secret."
             " First change each password or key that the application has stored, such as that of a database or an"
             f" admin account: a deploy does not change those. Then deploy the new values. {advice}"
         )

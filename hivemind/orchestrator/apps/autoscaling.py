@@ -21,7 +21,7 @@ from consensus.model.app import App
 from consensus.model.autoscale import Autoscale, Autoscaled
 from consensus.model.task import Task
 from consensus.store.state import State
-from hivemind.orchestrator.apps.cpu_use import CpuUse
+from hivemind.orchestrator.apps.cpu_use import CpuUsageHistory
 from runtime.supervision.error_boundary import catch_and_report
 
 DEFAULT_CORES = 1.0
@@ -58,16 +58,16 @@ class _AppHistory(Struct):
             del history[0]
 
 
-class Autoscaling:
+class Autoscaler:
     """The autoscaler's state for one leadership term: CPU measurements and recommendations."""
 
     def __init__(self) -> None:
-        self.use = CpuUse()
+        self.use = CpuUsageHistory()
         self._touched: set[str] = set()
         self._names: set[str] = set()
         self._watched: dict[str, _AppHistory] = {}
 
-    def touched(self, apps: Iterable[str]) -> None:
+    def mark_apps_changed(self, apps: Iterable[str]) -> None:
         """Record that these apps, or their tasks, have changed."""
         self._touched.update(apps)
 
@@ -89,13 +89,13 @@ class Autoscaling:
         for name in self.apps(state):
             with catch_and_report(f"app {name}"):
                 app = state.apps[name]
-                tasks = measured_tasks(state, app)
+                tasks = list_measured_tasks(state, app)
                 kept.update(task.id for task in tasks)
                 watched = self._get_history(app, now_s)
                 used = self.use.cores((task.id for task in tasks), now_s)
                 # Without measurements the recommendation is to change nothing.
-                new = recommend(app, used, now_s) or Recommendation(now_s, app.spec.replicas)
-                watched.add(new, max(_windows_s(app)))
+                new = recommend_replica_count(app, used, now_s) or Recommendation(now_s, app.spec.replicas)
+                watched.add(new, max(_get_stabilisation_windows_s(app)))
         self.use.keep_only(kept)
 
     def _get_history(self, app: App, now_s: float) -> _AppHistory:
@@ -122,7 +122,9 @@ class Autoscaling:
             if watched is None or autoscale is None or watched.replicas != replicas:
                 continue
             with catch_and_report(f"app {name}"):
-                wanted = autoscale.within(stabilised(watched.recommendations, replicas, autoscale, now_s))
+                wanted = autoscale.within(
+                    apply_stabilisation_windows(watched.recommendations, replicas, autoscale, now_s)
+                )
                 if wanted != replicas:
                     reason = (
                         watched.recommendations[-1].reason or f"autoscale allows {autoscale.min} to {autoscale.max}"
@@ -131,17 +133,17 @@ class Autoscaling:
         return commands
 
 
-def _windows_s(app: App) -> tuple[float, float]:
+def _get_stabilisation_windows_s(app: App) -> tuple[float, float]:
     autoscale = app.spec.autoscale
     return (0.0, 0.0) if autoscale is None else (autoscale.up_window_s, autoscale.down_window_s)
 
 
-def measured_tasks(state: State, app: App) -> list[Task]:
+def list_measured_tasks(state: State, app: App) -> list[Task]:
     """Return the replicas whose CPU usage counts: those that receive requests."""
     return [task for task in state.list_app_tasks(app.name) if task.serving and not state.is_on_standby(task)]
 
 
-def recommend(app: App, used: Mapping[str, float], now_s: float) -> Recommendation | None:
+def recommend_replica_count(app: App, used: Mapping[str, float], now_s: float) -> Recommendation | None:
     """Make a recommendation from the cores that each replica uses, by task id; None without measurements."""
     autoscale, replicas = app.spec.autoscale, app.spec.replicas
     if autoscale is None or not used:
@@ -149,10 +151,10 @@ def recommend(app: App, used: Mapping[str, float], now_s: float) -> Recommendati
     target = autoscale.cpu_target / 100 * (app.spec.resources.cpu or DEFAULT_CORES)
     total = sum(used.values())
     reason = f"{len(used)} of {replicas} replicas use {total:.2f} cores, the target is {target:.2f} each"
-    return Recommendation(now_s, replicas_for(autoscale, target, replicas, len(used), total), reason)
+    return Recommendation(now_s, compute_desired_replicas(autoscale, target, replicas, len(used), total), reason)
 
 
-def replicas_for(autoscale: Autoscale, target: float, replicas: int, measured: int, used: float) -> int:
+def compute_desired_replicas(autoscale: Autoscale, target: float, replicas: int, measured: int, used: float) -> int:
     """Return the replica count that brings the mean usage to `target` cores.
 
     `measured` of the `replicas` have measurements, and use `used` cores in total.
@@ -161,28 +163,33 @@ def replicas_for(autoscale: Autoscale, target: float, replicas: int, measured: i
     at_most = used + unmeasured * target
     wanted = replicas
     if used > replicas * target * (1 + autoscale.tolerance):
-        wanted = min(_ceil(used / target), max(MAX_GROWTH_FACTOR * replicas, replicas + MIN_GROWTH_STEP))
+        wanted = min(_ceil_with_tolerance(used / target), max(MAX_GROWTH_FACTOR * replicas, replicas + MIN_GROWTH_STEP))
     elif at_most < replicas * target * (1 - autoscale.tolerance):
-        wanted = _ceil(at_most / target)
+        wanted = _ceil_with_tolerance(at_most / target)
     return autoscale.within(wanted)
 
 
-def _ceil(value: float) -> int:
+def _ceil_with_tolerance(value: float) -> int:
     return math.ceil(value - _ROUNDING)
 
 
-def stabilised(history: Iterable[Recommendation], replicas: int, autoscale: Autoscale, now_s: float) -> int:
+def apply_stabilisation_windows(
+    history: Iterable[Recommendation], replicas: int, autoscale: Autoscale, now_s: float
+) -> int:
     """Return the count nearest to `replicas` that the scale-up and scale-down windows' recommendations allow.
 
     Each window includes at least the latest recommendation.
     """
     history = list(history)
-    up, down = _since(history, now_s - autoscale.up_window_s), _since(history, now_s - autoscale.down_window_s)
+    up, down = (
+        _list_recommendations_since(history, now_s - autoscale.up_window_s),
+        _list_recommendations_since(history, now_s - autoscale.down_window_s),
+    )
     least, most = min(each.replicas for each in up), max(each.replicas for each in down)
     return least if least > replicas else min(most, replicas)
 
 
-def _since(history: list[Recommendation], at_s: float) -> list[Recommendation]:
+def _list_recommendations_since(history: list[Recommendation], at_s: float) -> list[Recommendation]:
     """Return the recommendations after `at_s`, and the one that was valid at that time."""
     first = next((i for i, each in enumerate(history) if each.at_s > at_s), len(history))
     return history[max(0, first - 1) :]

@@ -7,8 +7,8 @@ from collections.abc import Callable
 import trio
 
 from consensus.store.state import State
-from hivemind.orchestrator.apps.autoscaling import Autoscaling, measured_tasks
-from hivemind.orchestrator.deps import Deps
+from hivemind.orchestrator.apps.autoscaling import Autoscaler, list_measured_tasks
+from hivemind.orchestrator.deps import OrchestratorDeps
 
 READ_TIMEOUT_S = 5.0
 
@@ -16,7 +16,9 @@ READ_TIMEOUT_S = 5.0
 class CpuReader:
     """Polls CPU counters during one leadership term, and calls `wake` after each poll."""
 
-    def __init__(self, deps: Deps, autoscaling: Autoscaling, interval_s: float, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, deps: OrchestratorDeps, autoscaling: Autoscaler, interval_s: float, wake: Callable[[], None]
+    ) -> None:
         self._deps = deps
         self._autoscaling = autoscaling
         self._interval_s = interval_s
@@ -44,8 +46,8 @@ class CpuReader:
     async def _read(self, state: State) -> None:
         by_node: dict[str, list[str]] = {}
         for name in self._autoscaling.apps(state):
-            for task in measured_tasks(state, state.apps[name]):
-                if task.node_id is not None and state.nodes[task.node_id].holds_tasks:
+            for task in list_measured_tasks(state, state.apps[name]):
+                if task.node_id is not None and state.nodes[task.node_id].has_live_tasks:
                     by_node.setdefault(task.node_id, []).append(task.id)
         with trio.move_on_after(READ_TIMEOUT_S):
             async with trio.open_nursery() as nursery:

@@ -21,7 +21,7 @@ class _Reading(Struct, frozen=True):
     time: CpuTime
 
 
-class CpuUse:
+class CpuUsageHistory:
     """The recent CPU counter readings of each task.
 
     `now_s` parameters are event loop time. The times inside the readings come from the clocks of their nodes.
@@ -52,10 +52,12 @@ class CpuUse:
         known = {
             task_id: readings
             for task_id, readings in known.items()
-            if readings and now_s - readings[-1].heard_s <= MAX_READING_AGE_S and _rate(readings, 0.0) is not None
+            if readings
+            and now_s - readings[-1].heard_s <= MAX_READING_AGE_S
+            and _compute_mean_cores(readings, 0.0) is not None
         }
         since_s = max((readings[0].heard_s for readings in known.values()), default=0.0)
-        rates = {task_id: _rate(readings, since_s) for task_id, readings in known.items()}
+        rates = {task_id: _compute_mean_cores(readings, since_s) for task_id, readings in known.items()}
         return {task_id: rate for task_id, rate in rates.items() if rate is not None}
 
     def keep_only(self, task_ids: Set[str]) -> None:
@@ -63,7 +65,7 @@ class CpuUse:
         self._readings = {task_id: known for task_id, known in self._readings.items() if task_id in task_ids}
 
 
-def _rate(readings: list[_Reading], since_s: float) -> float | None:
+def _compute_mean_cores(readings: list[_Reading], since_s: float) -> float | None:
     """Return the mean usage in cores since `since_s`, or None if the readings are too close together."""
     first = next((reading.time for reading in readings if reading.heard_s >= since_s), None)
     last = readings[-1].time

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.model.wait import AwaitsApps
-from consensus.queries.apps.dependencies import list_awaited
+from consensus.queries.apps.dependencies import list_unmet_dependencies
 from consensus.store.state import State
 
 
@@ -13,4 +13,4 @@ def map_awaited_apps(state: State) -> dict[tuple[str, int], AwaitsApps]:
     Replicas of a revision that is not in the result may be placed.
     """
     revisions = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
-    return {key: AwaitsApps(tuple(awaited)) for key in revisions if (awaited := list_awaited(state, *key))}
+    return {key: AwaitsApps(tuple(awaited)) for key in revisions if (awaited := list_unmet_dependencies(state, *key))}

@@ -26,7 +26,9 @@ READ_TIMEOUT_S = 2.0
 _ALERT_LINES, _ALERT_LINE_LENGTH = 3, 200
 
 
-async def with_failed_replicas(command: AdvanceDeployment, state: State, last_lines: LastLines) -> AdvanceDeployment:
+async def attach_failed_replica_logs(
+    command: AdvanceDeployment, state: State, last_lines: LastLines
+) -> AdvanceDeployment:
     """Attach the last log lines of failing replicas to a command that fails a deployment.
 
     At most `MAX_REPORTED_REPLICAS` replicas are included.
@@ -36,7 +38,7 @@ async def with_failed_replicas(command: AdvanceDeployment, state: State, last_li
     known = features.FIELDS_SINCE[AdvanceDeployment, "failed_replicas"] <= state.feature_level
     if deployment is None or app is None or not known:
         return command
-    failing = [task for task in list_new_tasks(state, app, deployment) if not task.serving and _has_run(task)]
+    failing = [task for task in list_new_tasks(state, app, deployment) if not task.serving and _has_started(task)]
     if not failing and (ended := find_failed_dependency(state, app.name, deployment.new_revision)):
         failing = [ended]
     failing.sort(key=lambda task: (not task.failing, task.slot, task.id))
@@ -67,7 +69,7 @@ async def read_last_lines(tasks: Iterable[Task], last_lines: LastLines) -> dict[
     return lines
 
 
-async def add_output_of_run(command: RaiseAlert, state: State, last_lines: LastLines) -> RaiseAlert:
+async def append_run_log_to_alert(command: RaiseAlert, state: State, last_lines: LastLines) -> RaiseAlert:
     """Append the failed attempt's last log lines to an alert about a job. Other alerts are returned unchanged."""
     alert = command.alert
     attempt = find_failed_attempt(state, alert)
@@ -80,5 +82,5 @@ async def add_output_of_run(command: RaiseAlert, state: State, last_lines: LastL
     return command
 
 
-def _has_run(task: Task) -> bool:
+def _has_started(task: Task) -> bool:
     return task.node_id is not None and task.status.state >= TaskState.STARTING

@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 
 from consensus.commands import PlaceGlobalApp
-from consensus.model.affinity import Term, affinity_labels, parse_affinity
+from consensus.model.affinity import AffinityTerm, make_affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import DeploymentStatus
-from consensus.model.host_access import is_open_to_roles
+from consensus.model.host_access import accepts_namespace_users
 from consensus.model.node import Node, NodeStatus
 from consensus.model.workload import has_untolerated_taint
-from consensus.queries.network.isolation_needs import may_run_on
+from consensus.queries.network.isolation_needs import isolation_allows_node
 from consensus.store.state import State
 from hivemind.orchestrator.nodes import mass_loss
 
@@ -36,7 +36,7 @@ def plan(state: State, names: Iterable[str]) -> list[PlaceGlobalApp]:
 
 
 def _list_eligible_nodes(state: State, app: App, *, paused: bool) -> list[str]:
-    spec = _next_spec(state, app)
+    spec = _get_spec_for_new_replicas(state, app)
     try:
         terms = parse_affinity(spec.node_affinity or "")
     except ValueError:
@@ -47,12 +47,18 @@ def _list_eligible_nodes(state: State, app: App, *, paused: bool) -> list[str]:
     fitting = {
         node.id
         for node in state.nodes.values()
-        if _may_stay(node, spec, terms)
-        and node.belongs_to(state.find_node_tenant(spec.namespace))
+        if _may_keep_replica(node, spec, terms)
+        and node.belongs_to(state.find_required_tenant_label(spec.namespace))
         # A new network policy stops no running replica. Only its replacement waits, and reports why.
-        and (may_run_on(state, app.name, spec, node) or (node.id in current and not state.is_isolated(spec.namespace)))
-        and (not app.confined or is_open_to_roles(node, spec.namespace))
-        and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, awaited))))
+        and (
+            isolation_allows_node(state, app.name, spec, node)
+            or (node.id in current and not state.is_isolated(spec.namespace))
+        )
+        and (not app.confined or accepts_namespace_users(node, spec.namespace))
+        and (
+            _may_get_new_replica(node, spec)
+            or (node.id in current and (node.has_live_tasks or _is_lost_but_awaited(node, awaited)))
+        )
     }
     leaving = (
         task for task in state.list_app_tasks(app.name) if task.bound_to in current and task.bound_to not in fitting
@@ -62,22 +68,22 @@ def _list_eligible_nodes(state: State, app: App, *, paused: bool) -> list[str]:
     return sorted(fitting | staying)
 
 
-def accepts(state: State, app: App, node: Node) -> bool:
+def would_run_on_new_node(state: State, app: App, node: Node) -> bool:
     """Return whether a new node would get a replica of the global `app`."""
-    spec = _next_spec(state, app)
+    spec = _get_spec_for_new_replicas(state, app)
     try:
         terms = parse_affinity(spec.node_affinity or "")
     except ValueError:
         return False
     return (
         app.name not in state.stopped_apps
-        and _may_stay(node, spec, terms)
-        and _may_begin(node, spec)
-        and node.belongs_to(state.find_node_tenant(spec.namespace))
+        and _may_keep_replica(node, spec, terms)
+        and _may_get_new_replica(node, spec)
+        and node.belongs_to(state.find_required_tenant_label(spec.namespace))
     )
 
 
-def _next_spec(state: State, app: App) -> AppSpec:
+def _get_spec_for_new_replicas(state: State, app: App) -> AppSpec:
     """Return the spec that new replicas will get: the running deployment's, or else the app's own."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK:
@@ -85,16 +91,16 @@ def _next_spec(state: State, app: App) -> AppSpec:
     return state.specs[app.name, deployment.new_revision]
 
 
-def _may_stay(node: Node, spec: AppSpec, terms: Iterable[Term]) -> bool:
+def _may_keep_replica(node: Node, spec: AppSpec, terms: Iterable[AffinityTerm]) -> bool:
     if node.draining or has_untolerated_taint(node.taints, spec.tolerations, ("NoExecute",)):
         return False
-    labels = affinity_labels(node)
+    labels = make_affinity_labels(node)
     return all(term.holds(labels) for term in terms)
 
 
-def _may_begin(node: Node, spec: AppSpec) -> bool:
+def _may_get_new_replica(node: Node, spec: AppSpec) -> bool:
     return node.schedulable and not has_untolerated_taint(node.taints, spec.tolerations, ("NoSchedule",))
 
 
-def _is_waited_for(node: Node, awaited: Container[str | None]) -> bool:
+def _is_lost_but_awaited(node: Node, awaited: Container[str | None]) -> bool:
     return node.id in awaited and node.status is NodeStatus.LOST

@@ -14,7 +14,7 @@ Advance = tuple[Move, str]
 """A deployment's next transition, and its message."""
 
 
-def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -> Advance | None:
+def decide_after_hook(state: State, deployment: Deployment, name: str, then: Advance) -> Advance | None:
     """Return a deployment's next transition, given the state of the hook `name`.
 
     Return `then` if the hook has succeeded or does not exist, and None while the hook runs. If the hook must start or
@@ -23,7 +23,7 @@ def after_hook(state: State, deployment: Deployment, name: str, then: Advance) -
     hooks = deployment.strategy.hooks
     if hooks is None or hooks.named(name) is None or name in deployment.skipped_hooks:
         return then
-    run_id = deployment.run_of_hook(name)
+    run_id = deployment.find_hook_run_id(name)
     if run_id is None:
         return Move.HOOK, f"the {name} hook runs"
     run = state.runs.get(run_id)

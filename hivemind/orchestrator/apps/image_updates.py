@@ -24,13 +24,13 @@ from consensus.model.namespace import format_for_command
 from consensus.model.quantity import duration_s
 from consensus.queries.alerts import Problem, reconcile_alert
 from consensus.queries.apps.image_policy import list_policies
-from consensus.queries.apps.image_updates import list_due_images, list_new_images, list_watched
-from consensus.replica.background_proposals import try_command
+from consensus.queries.apps.image_updates import list_due_images, list_new_images, list_polled_images
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.timers import Timers
 from runtime.container_access import GatewayError
@@ -69,7 +69,7 @@ class ImageWatcher:
         wall_s: Callable[[], float],
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer)
+        self._try = partial(try_propose, proposer)
         self._raft = raft
         self._resolve = resolve
         self._compare = compare
@@ -78,14 +78,14 @@ class ImageWatcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         agenda = ImageCheckSchedule()
         while True:
             for name in agenda.take(self._fsm.state, self._wall_s()):
                 with catch_and_report(f"new images of app {name}"):
-                    await self._process_app(name)
+                    await self._check_or_update_app(name)
                     for command in plan_alerts(self._fsm.state, name, self._wall_s()):
                         await self._try(command)
                     agenda.note(self._fsm.state, name, self._wall_s())
@@ -95,28 +95,28 @@ class ImageWatcher:
             else:
                 await self._fsm.wait_for_change(**agenda.select_inputs())
 
-    async def _process_app(self, name: str) -> None:
+    async def _check_or_update_app(self, name: str) -> None:
         state = self._fsm.state
         if name not in state.image_checks:
             return
         app, check = state.apps[name], state.image_checks[name]
         if is_due(app, check, self._wall_s()):
-            found = await self._look_up(state, app)
+            found = await self._query_registry_digests(state, app)
             # Check related apps before any rollout, so that a migration and its app get their new images together.
             for other in _list_related_apps(state, app) if _has_new_digests(found, check) else ():
-                await self._try(await self._look_up(self._fsm.state, other))
+                await self._try(await self._query_registry_digests(self._fsm.state, other))
             await self._try(found)
         elif due := list_due_images(state, app):
-            await self._scan_all(due, app.spec.namespace)
+            await self._scan_new_images(due, app.spec.namespace)
             attempt = await self._try(DeployNewImages(name))
             state = self._fsm.state
             if attempt.is_refused and name in state.apps and list_due_images(state, state.apps[name]):
                 await self._try(RecordImageCheck(name, check.images, f"the update was refused: {attempt.problem}"))
 
-    async def _look_up(self, state: State, app: App) -> RecordImageCheck:
+    async def _query_registry_digests(self, state: State, app: App) -> RecordImageCheck:
         images: list[NewImage] = []
         problems = []
-        for image, digest in list_watched(state, app.spec):
+        for image, digest in list_polled_images(state, app.spec):
             if not digest:
                 problems.append(f"{image} was deployed without a digest, so there is nothing to compare")
                 continue
@@ -136,7 +136,7 @@ class ImageWatcher:
                 images += failed or [NewImage(image=image, replaces=digest, found=found)]
         return RecordImageCheck(app.name, tuple(images), "; ".join(problems))
 
-    async def _scan_all(self, images: list[NewImage], namespace: str) -> None:
+    async def _scan_new_images(self, images: list[NewImage], namespace: str) -> None:
         """Scan new images if a security policy is enforced. The policy uses the results when the rollout starts."""
         if any(policy.enforce for policy in list_policies(self._fsm.state, namespace)):
             for new in images:
@@ -198,10 +198,13 @@ def _has_new_digests(found: RecordImageCheck, before: ImageCheck) -> bool:
 
 def _list_related_apps(state: State, app: App) -> list[App]:
     """Return the namespace's other watched apps that share a tag or a direct dependency with `app`."""
-    tags, needed = {image for image, _ in list_watched(state, app.spec)}, {each.app for each in app.spec.depends_on}
+    tags, needed = (
+        {image for image, _ in list_polled_images(state, app.spec)},
+        {each.app for each in app.spec.depends_on},
+    )
 
     def is_companion(other: App) -> bool:
-        shares_tag = any(image in tags for image, _ in list_watched(state, other.spec))
+        shares_tag = any(image in tags for image, _ in list_polled_images(state, other.spec))
         return shares_tag or other.name in needed or any(each.app == app.name for each in other.spec.depends_on)
 
     others = (state.apps[key] for key in sorted(list_keys(state, "apps", app.spec.namespace)) if key != app.name)

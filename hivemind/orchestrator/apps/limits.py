@@ -7,7 +7,7 @@ from msgspec import Struct
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.strategy import RollingUpdate, Simple, Strategy, resolve_replica_count
-from consensus.queries.apps.progress import is_within_ratio
+from consensus.queries.apps.progress import is_within_failure_ratio
 from consensus.queries.apps.singletons import is_singleton
 from consensus.store.state import State
 
@@ -30,7 +30,7 @@ class Limits(Struct, frozen=True):
     accept_failing: bool = False
 
 
-def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
+def compute_rollout_limits(state: State, app: App, deployment: Deployment | None) -> Limits:
     """Return the limits of the deployment's strategy. Restarts and drains replace one replica at a time.
 
     Replicas that must not run twice (`keep_lost`) stop first, and so does a restarted singleton (an app's only replica,
@@ -45,7 +45,7 @@ def limits_of(state: State, app: App, deployment: Deployment | None) -> Limits:
     strategy = deployment.strategy
     if deployment.forced or isinstance(strategy, Simple):
         return Limits(0, replicas, stop_first=True)
-    accept = not back and (strategy.failure_action == "continue" or is_within_ratio(state, app, deployment))
+    accept = not back and (strategy.failure_action == "continue" or is_within_failure_ratio(state, app, deployment))
     # A replica that has completed counts as failing, too.
     accept = accept or (deployment.one_shot and not back)
     if app.spec.keep_lost and not _starts_first(strategy):

@@ -14,7 +14,7 @@ from consensus.commands import CreateDeployment
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Change
 from consensus.queries.apps.data_uses import FIELDS
-from consensus.queries.apps.new_versions import NewVersions, find_new_versions, waits_for_server
+from consensus.queries.apps.new_versions import NewVersions, awaits_database_server, find_new_versions
 from consensus.queries.stacks.migrations import list_running_migrations
 from consensus.store import lookups
 from consensus.store.persistent_map import EMPTY, Map
@@ -52,13 +52,15 @@ class NewVersionWatch:
         if written or wall_s >= self.due_at_s:
             self.due_at_s = _INF
             names.update(self._waiting, state.find(lookups.APPS_BY_DATA, *written))
-        waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := _find_due(state, name)) else []))
+        waiting = dict(
+            collect("app", names, lambda name: [(name, news)] if (news := _find_pending_versions(state, name)) else [])
+        )
         self._waiting = (self._waiting - names) | waiting.keys()
         # Wait for running migrations: one may be using the app, and it keeps the values that it started with.
         stacks = {name: state.apps[name].spec.labels.get(STACK_LABEL) for name in waiting}
         migrating = {stack for stack in set(stacks.values()) if stack and list_running_migrations(state, stack)}
         self._held = {name for name, stack in stacks.items() if stack in migrating}
-        self._held.update(name for name in waiting if waits_for_server(state, state.apps[name]))
+        self._held.update(name for name in waiting if awaits_database_server(state, state.apps[name]))
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
         return [
@@ -68,7 +70,7 @@ class NewVersionWatch:
         ]
 
 
-def _find_due(state: State, name: str) -> NewVersions | None:
+def _find_pending_versions(state: State, name: str) -> NewVersions | None:
     """Return the app's pending new versions, or None if it is up to date or is being deployed."""
     app = state.apps.get(name)
     return None if app is None or app.rollout else find_new_versions(state, app)

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from consensus.apply.slots import desired_tasks_by_slot, free_slots, surplus
+from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot, surplus
 from consensus.model.app import App
-from consensus.model.deployment import Share, shares
+from consensus.model.deployment import Share, compute_replica_shares
 from consensus.model.task import Task, TaskState
 from consensus.queries.backups.restores import is_held
-from consensus.queries.stacks.stack_state import is_withheld
+from consensus.queries.stacks.stack_state import is_blocked_by_rollback
 from consensus.store.anonymous_volumes import list_slots_with_data
 from consensus.store.state import State
 
@@ -54,7 +54,7 @@ def list_replica_sets(state: State, app: App) -> list[ReplicaSet]:
     tasks: Sequence[Task] = state.list_app_tasks(app.name)
     if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
         return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=[task for task in tasks if task.wanted])]
-    if is_withheld(state, app):
+    if is_blocked_by_rollback(state, app):
         pending = [task for task in tasks if task.wanted and task.node_id is None and not task.has_completed]
         return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=pending)]
     if app.name not in state.changing_apps:
@@ -68,7 +68,9 @@ def list_replica_sets(state: State, app: App) -> list[ReplicaSet]:
             _make_replica_set(state, app, [Share(standby.revision, standby.replicas)], desired_tasks_by_slot(idle))
         ]
     return [
-        _make_replica_set(state, app, shares(app, state.find_deployment(app)), desired_tasks_by_slot(tasks)),
+        _make_replica_set(
+            state, app, compute_replica_shares(app, state.find_deployment(app)), desired_tasks_by_slot(tasks)
+        ),
         *beside,
     ]
 
@@ -82,7 +84,7 @@ def _make_replica_set(state: State, app: App, wanted: list[Share], slots: dict[i
     else:
         excess = surplus(state, slots, replicas) if len(slots) > replicas else []
         lacking = replicas - len(slots)
-        missing = free_slots(slots, lacking, list_slots_with_data(state, app.name)) if lacking > 0 else []
+        missing = choose_free_slots(slots, lacking, list_slots_with_data(state, app.name)) if lacking > 0 else []
     dropped = {task.slot for task in excess}
     kept = {slot: tasks for slot, tasks in slots.items() if slot not in dropped}
     if len(wanted) == 1:
@@ -104,8 +106,8 @@ def _assign_revisions(
     revisions: dict[int, int] = {}
     left = {share.revision: share.replicas for share in wanted}
     for revision in left:
-        own = [slot for slot in slots if slot not in revisions and _has(slots[slot], revision)]
-        own.sort(key=lambda slot: (not _serves(state, slots[slot], revision), slot))
+        own = [slot for slot in slots if slot not in revisions and _has_revision(slots[slot], revision)]
+        own.sort(key=lambda slot: (not _is_revision_serving(state, slots[slot], revision), slot))
         for slot in own[: left[revision]]:
             revisions[slot] = revision
         left[revision] -= min(left[revision], len(own))
@@ -119,11 +121,11 @@ def _assign_revisions(
     return revisions
 
 
-def _has(tasks: list[Task], revision: int) -> bool:
+def _has_revision(tasks: list[Task], revision: int) -> bool:
     return any(task.revision == revision for task in tasks)
 
 
-def _serves(state: State, tasks: list[Task], revision: int) -> bool:
+def _is_revision_serving(state: State, tasks: list[Task], revision: int) -> bool:
     return any(task.revision == revision and state.serves(task) for task in tasks)
 
 

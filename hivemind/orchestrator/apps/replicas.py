@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consensus.apply.slots import usefulness
+from consensus.apply.slots import rank_task_usefulness
 from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.task import Task
 from consensus.queries.apps.lost_replicas import is_on_lost_node
 from consensus.store.state import State
-from hivemind.orchestrator.apps.limits import limits_of
+from hivemind.orchestrator.apps.limits import compute_rollout_limits
 from hivemind.orchestrator.apps.replica_sets import is_up_to_date, list_replica_sets
 from hivemind.orchestrator.apps.successors import explain_no_successors
 from hivemind.orchestrator.batches import batched
@@ -32,12 +32,12 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
             continue
         if explain_no_successors(state, app):
             continue
-        waiting = _still_stopping(state, app)
+        waiting = _find_slots_still_stopping(state, app)
         for replica_set in list_replica_sets(state, app):
             surplus = list(replica_set.surplus)
             for slot, tasks in replica_set.slots.items():
                 if len(tasks) > 1:
-                    surplus += _duplicates(state, tasks, replica_set.revisions[slot])
+                    surplus += _find_redundant_tasks(state, tasks, replica_set.revisions[slot])
             commands += (RemoveTasks(batch) for batch in batched([task.id for task in surplus]))
             for revision, slots in replica_set.missing.items():
                 # 0 is the app's own revision.
@@ -47,7 +47,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     return commands
 
 
-def list_stopping_all(state: State) -> list[str]:
+def list_stop_all_rollout_apps(state: State) -> list[str]:
     """List the apps whose rollout stops all replicas first.
 
     A node change can unblock such a rollout, so they must be planned again.
@@ -63,14 +63,14 @@ def _list_orphaned_tasks(state: State, name: str) -> list[str]:
     return [task.id for task in state.list_app_tasks(name) if task.wanted and not task.run]
 
 
-def _still_stopping(state: State, app: App) -> frozenset[int]:
+def _find_slots_still_stopping(state: State, app: App) -> frozenset[int]:
     """Return the slots whose old replica is still stopping, and must be gone before the next one starts."""
-    if not app.spec.keep_lost and not limits_of(state, app, state.find_deployment(app)).stop_first:
+    if not app.spec.keep_lost and not compute_rollout_limits(state, app, state.find_deployment(app)).stop_first:
         return frozenset()
     return frozenset(task.slot for task in state.list_app_tasks(app.name) if not task.wanted)
 
 
-def _duplicates(state: State, tasks: list[Task], revision: int) -> list[Task]:
+def _find_redundant_tasks(state: State, tasks: list[Task], revision: int) -> list[Task]:
     """Return a slot's redundant tasks: all but the best up-to-date one and the best outdated one.
 
     Tasks on lost nodes are left to `rescheduling`.
@@ -79,6 +79,6 @@ def _duplicates(state: State, tasks: list[Task], revision: int) -> list[Task]:
     for fitting in (True, False):
         alike = [task for task in tasks if is_up_to_date(state, task, revision) is fitting]
         if alike:
-            alike.remove(max(alike, key=lambda task: usefulness(state, task)))
+            alike.remove(max(alike, key=lambda task: rank_task_usefulness(state, task)))
         duplicates += alike
     return duplicates

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import RestartApp
-from consensus.queries.apps.followed_apps import list_followed, must_restart
+from consensus.queries.apps.followed_apps import list_restart_dependencies, must_restart
 from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report, collect
 
@@ -26,7 +26,7 @@ class DependentRestarts:
             self._followed.pop(name, None)
             with catch_and_report(f"app {name}"):
                 app = state.apps.get(name)
-                if app is not None and app.spec.depends_on and (followed := list_followed(app.spec)):
+                if app is not None and app.spec.depends_on and (followed := list_restart_dependencies(app.spec)):
                     self._followed[name] = frozenset(followed)
         concerned = [
             name for name, followed in self._followed.items() if name in changed or not followed.isdisjoint(changed)

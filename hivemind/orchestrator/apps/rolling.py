@@ -22,16 +22,16 @@ from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsApps, AwaitsWriter
-from consensus.queries.apps.dependencies import keeps_old_revision, list_awaited
+from consensus.queries.apps.dependencies import keeps_old_revision, list_unmet_dependencies
 from consensus.queries.apps.lost_replicas import is_stranded
 from consensus.queries.nodes.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.stacks.operations import find_restart_conflict, find_rollback_conflict
 from consensus.queries.volumes.pool_moves import rollout_awaits_move
 from consensus.queries.volumes.writers import awaits_end_of, blocks_other_app
 from consensus.store.state import State
-from hivemind.orchestrator.apps.limits import Limits, limits_of
+from hivemind.orchestrator.apps.limits import Limits, compute_rollout_limits
 from hivemind.orchestrator.apps.replica_sets import ReplicaSet, is_up_to_date, list_replica_sets, runs
-from hivemind.orchestrator.apps.successors import map_irreplaceable
+from hivemind.orchestrator.apps.successors import map_tasks_without_successor
 from hivemind.orchestrator.batches import batched
 from runtime.supervision.error_boundary import collect
 
@@ -42,8 +42,8 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     for name in sorted(apps):
         app = state.apps.get(name)
         if app is not None and not _awaits_other_operation(state, app):
-            limits = limits_of(state, app, state.find_deployment(app))
-            if limits.unavailable and _awaits_apps(state, app):
+            limits = compute_rollout_limits(state, app, state.find_deployment(app))
+            if limits.unavailable and _rollout_awaits_dependencies(state, app):
                 # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
                 limits = replace(limits, unavailable=0)
             for replica_set in list_replica_sets(state, app):
@@ -82,19 +82,19 @@ def list_dependent_rollouts(state: State) -> list[str]:
         old, new = state.apps[name].spec, state.specs[name, deployment.new_revision]
         may_await_move = state.volume_policies and (old.all_volumes or new.all_volumes)
         changes_volumes = old.written_volumes.keys() != new.written_volumes.keys()
-        may_await_node = limits_of(state, state.apps[name], deployment).unavailable > 0
+        may_await_node = compute_rollout_limits(state, state.apps[name], deployment).unavailable > 0
         may_await_turn = deployment.status is DeploymentStatus.ROLLING_BACK
         return [name] if may_await_move or may_await_turn or new.depends_on or changes_volumes or may_await_node else []
 
     return collect("app", state.changing_apps, select)
 
 
-def _awaits_apps(state: State, app: App) -> bool:
+def _rollout_awaits_dependencies(state: State, app: App) -> bool:
     """Return whether the app has serving replicas while its deployment waits for its dependencies."""
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return False
-    awaited = list_awaited(state, app.name, deployment.new_revision)
+    awaited = list_unmet_dependencies(state, app.name, deployment.new_revision)
     return bool(awaited) and any(map(state.serves, state.list_app_tasks(app.name)))
 
 
@@ -133,12 +133,12 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     ending = [old for old in turnover.awaited if not any(is_held(state, app, task, available) for task in old)][:to_end]
     to_stop = max(0, limits.unavailable + available - replica_set.replicas - len(ending))
     giving = [] if limits.stop_first else turnover.blocked[:to_stop]
-    stopped, started = _choose_next(state, app, turnover, limits, to_stop - len(giving))
+    stopped, started = _choose_stops_and_starts(state, app, turnover, limits, to_stop - len(giving))
     gone = [*turnover.finished, *chain.from_iterable(ending), *chain.from_iterable(giving), *stopped]
     if gone and keeps_old_revision(state, app, app.revision):
         # The new revision cannot start, so give the old revision's replacements for lost replicas time to start.
         gone = [task for task in gone if task.revision != app.revision or task.status.final or is_stranded(state, task)]
-    kept = map_irreplaceable(state, app, replica_set, gone)
+    kept = map_tasks_without_successor(state, app, replica_set, gone)
     removed = [task.id for task in gone if task.id not in kept]
     commands: list[CreateTasks | RemoveTasks] = [RemoveTasks(batch) for batch in batched(removed)]
     for task in started:
@@ -157,7 +157,7 @@ def _classify_tasks(state: State, app: App, replica_set: ReplicaSet, limits: Lim
         lacks_place = any(task.is_unschedulable for task in new)
         if not old:
             turnover.unsettled |= any(task.node_id is not None and not state.serves(task) for task in new)
-        elif _replaced(state, new, limits) or not any(_may_serve(state, task) for task in old):
+        elif _has_working_replacement(state, new, limits) or not any(_may_serve(state, task) for task in old):
             # An old task that is not running receives no requests, and the new one may need its resources.
             turnover.finished += old
         elif lacks_place and _may_stop_first(state, app, old, revision):
@@ -165,7 +165,7 @@ def _classify_tasks(state: State, app: App, replica_set: ReplicaSet, limits: Lim
         elif lacks_place and (limits.give_way or (spare > 0 and all(task.revision == revision for task in old))):
             turnover.finished += old
             spare -= 1
-        elif any(awaits_end_of(task, other) or _waits_in_cycle(state, task, other) for task in new for other in old):
+        elif any(awaits_end_of(task, other) or _may_be_deadlocked(state, task, other) for task in new for other in old):
             turnover.under_way += 1
             if any(map(state.serves, old)):
                 turnover.awaited.append(old)
@@ -182,7 +182,7 @@ def _classify_tasks(state: State, app: App, replica_set: ReplicaSet, limits: Lim
     return turnover
 
 
-def _waits_in_cycle(state: State, new: Task, old: Task) -> bool:
+def _may_be_deadlocked(state: State, new: Task, old: Task) -> bool:
     """Return whether `new` may be deadlocked: it waits for other apps, which wait for a volume that `old` holds.
 
     This happens if two apps swap their volumes, or if an app gives one to its new dependency.
@@ -210,11 +210,11 @@ def _may_stop_first(state: State, app: App, old: list[Task], revision: int) -> b
     return any(task.revision != revision for task in old)
 
 
-def _replaced(state: State, new: list[Task], limits: Limits) -> bool:
+def _has_working_replacement(state: State, new: list[Task], limits: Limits) -> bool:
     return any(state.serves(task) or (limits.accept_failing and task.failing) for task in new)
 
 
-def _choose_next(
+def _choose_stops_and_starts(
     state: State, app: App, turnover: ReplacementProgress, limits: Limits, to_stop: int
 ) -> tuple[list[Task], list[Task]]:
     """Return the old tasks to stop, and the old tasks that get a replacement now. At most `to_stop` serving tasks stop.

@@ -20,7 +20,7 @@ from consensus.queries.apps.progress import (
     Progress,
     describe_closed_route,
     describe_failures,
-    is_still_testing,
+    is_undecided_ab_test,
     list_added_route_ports,
     list_new_tasks,
     measure_progress,
@@ -36,7 +36,7 @@ from consensus.queries.network.domain_health import (
 from consensus.queries.nodes.drain import map_unmovable_replicas
 from consensus.queries.stacks.operations import find_rollout_conflict
 from consensus.store.state import State
-from hivemind.orchestrator.apps.hooks import Advance, after_hook, plan_pruning
+from hivemind.orchestrator.apps.hooks import Advance, decide_after_hook, plan_pruning
 from hivemind.orchestrator.apps.successors import explain_irreplaceable, explain_no_successors
 from hivemind.orchestrator.scheduler.unschedulable import explain_unschedulable
 
@@ -77,11 +77,11 @@ def _decide_app(state: State, app: App, wall_s: float, watch_s: float) -> Advanc
     deployment, standby = state.find_deployment(app), app.standby
     until_s = INF
     if deployment is not None:
-        decision = _decide(state, app, deployment, wall_s)
+        decision = _decide_transition(state, app, deployment, wall_s)
         if not isinstance(decision, Wait) and decision[0] is Move.COMPLETE:
-            decision = _monitor(state, app, deployment, wall_s, watch_s) or decision
+            decision = _monitor_new_replicas(state, app, deployment, wall_s, watch_s) or decision
         if not isinstance(decision, Wait):
-            return _advance(state, deployment, *decision)
+            return _make_advance_command(state, deployment, *decision)
         until_s = decision.until_s
     if standby is not None and standby.until_s is not None:
         if wall_s >= standby.until_s:
@@ -90,20 +90,20 @@ def _decide_app(state: State, app: App, wall_s: float, watch_s: float) -> Advanc
     return Wait(until_s)
 
 
-def _advance(state: State, deployment: Deployment, move: Move, message: str) -> AdvanceDeployment:
+def _make_advance_command(state: State, deployment: Deployment, move: Move, message: str) -> AdvanceDeployment:
     return AdvanceDeployment(
         deployment_id=deployment.id,
         version=deployment.version,
         move=move,
         message=message,
-        winner=_winner(state, deployment) if move is Move.STEP else 0,
+        winner=_choose_ab_test_winner(state, deployment) if move is Move.STEP else 0,
     )
 
 
-def _decide(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
+def _decide_transition(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
     match deployment.status:
         case DeploymentStatus.IN_PROGRESS if deployment.step == 0:
-            move = after_hook(state, deployment, "pre", (Move.START, ""))
+            move = decide_after_hook(state, deployment, "pre", (Move.START, ""))
             if move is None or (move[0] is Move.START and find_rollout_conflict(state, deployment) is not None):
                 return Wait()
             return move
@@ -118,25 +118,29 @@ def _decide(state: State, app: App, deployment: Deployment, wall_s: float) -> De
 def _decide_forward(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
     seen = measure_progress(state, app, deployment, wall_s)
     # In an A/B test, a variant that fails has lost, so the step need not wait for it.
-    complete = _complete(state, app, deployment, seen) or (is_still_testing(deployment) and seen.failing > 0)
+    complete = _complete(state, app, deployment, seen) or (is_undecided_ab_test(deployment) and seen.failing > 0)
     late = not complete and wall_s >= seen.deadline_at_s
-    if not tolerates_failures(deployment) and (why := _failure(state, app, deployment, seen, late=late)):
+    if not tolerates_failures(deployment) and (why := _explain_failure(state, app, deployment, seen, late=late)):
         return Move.FAIL, why
     if not complete and not late:
         return Wait(min(seen.counts_next_at_s, seen.deadline_at_s))
     return _decide_after_step(state, deployment, seen, wall_s, complete=complete)
 
 
-def _monitor(state: State, app: App, deployment: Deployment, wall_s: float, watch_s: float) -> Decision | None:
+def _monitor_new_replicas(
+    state: State, app: App, deployment: Deployment, wall_s: float, watch_s: float
+) -> Decision | None:
     """Monitor a deployment whose new replicas all serve. Return a wait or a failure, or None if it may complete.
 
     Monitoring comes after the promotion, so that new ports and routes do not wait for it. A replica that fails during
     it fails the deployment as usual.
     """
-    if (watch_s or deployment.strategy.has_own_monitor) and (decision := _evaluate_responses(state, app, deployment)):
+    if (watch_s or deployment.strategy.has_explicit_monitor) and (
+        decision := _check_domain_errors(state, app, deployment)
+    ):
         return decision
     # Below this feature level, monitoring would make the cluster refuse further deployments.
-    if state.feature_level < MEASURED_STATES or deployment.strategy.has_own_monitor:
+    if state.feature_level < MEASURED_STATES or deployment.strategy.has_explicit_monitor:
         return None
     if not tolerates_failures(deployment) and (why := describe_closed_route(state, app, deployment)):
         return Move.FAIL, why
@@ -150,7 +154,7 @@ def _monitor(state: State, app: App, deployment: Deployment, wall_s: float, watc
     return Wait(since_s + watch_s) if watch_s and wall_s < since_s + watch_s else None
 
 
-def _evaluate_responses(state: State, app: App, deployment: Deployment) -> Decision | None:
+def _check_domain_errors(state: State, app: App, deployment: Deployment) -> Decision | None:
     """Wait while the app's domains have returned errors since the new replicas took over. Fail if they persist.
 
     Do not fail while other apps of the stack are still being replaced, because the errors may be theirs.
@@ -171,7 +175,7 @@ def _complete(state: State, app: App, deployment: Deployment, seen: Progress) ->
     return seen.counted >= seen.wanted
 
 
-def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, late: bool) -> str:
+def _explain_failure(state: State, app: App, deployment: Deployment, seen: Progress, *, late: bool) -> str:
     """Return why the deployment has failed, or "" if it has not."""
     strategy = deployment.strategy
     if seen.failing > (strategy.max_failure_ratio or 0.0) * seen.wanted:
@@ -207,9 +211,9 @@ def _decide_after_step(
             return Wait(steady_at_s)
         if not deployment.promoted:
             return Move.PROMOTE, ""
-        return after_hook(state, deployment, "post", (Move.COMPLETE, "")) or Wait()
+        return decide_after_hook(state, deployment, "post", (Move.COMPLETE, "")) or Wait()
     if deployment.approved_step < deployment.step:
-        held_until_s = INF if strategy.manual else seen.steady_at_s + strategy.hold_s
+        held_until_s = INF if strategy.manual else seen.steady_at_s + strategy.step_pause_s
         if wall_s < held_until_s:
             return Wait(held_until_s)
     return (Move.PROMOTE, "") if switches else (Move.STEP, f"step {deployment.step + 1} of {deployment.total_steps}")
@@ -246,16 +250,16 @@ def _decide_rollback(state: State, app: App, deployment: Deployment, wall_s: flo
             message = deployment.message
             if failing:
                 message += f"; {failing} of {app.spec.replicas} old replicas fail, too"
-            return after_hook(state, deployment, "rollback", (Move.ROLLED_BACK, message)) or Wait()
+            return decide_after_hook(state, deployment, "rollback", (Move.ROLLED_BACK, message)) or Wait()
     elif late and not deployment.forced:
         return Move.FORCE, ""
     elif given_up and app.standby is None and (reason := explain_irreplaceable(state, app)):
         message = f"{deployment.message}; new replicas keep serving until the old ones can start: {reason}"
-        return after_hook(state, deployment, "rollback", (Move.ROLLED_BACK, message)) or Wait()
+        return decide_after_hook(state, deployment, "rollback", (Move.ROLLED_BACK, message)) or Wait()
     return Wait(next((at_s for at_s in (deadline_s, deadline_s + patience_s) if at_s > wall_s), INF))
 
 
-def _winner(state: State, deployment: Deployment) -> int:
+def _choose_ab_test_winner(state: State, deployment: Deployment) -> int:
     """Return the winning revision of an A/B test, or 0 if there is no contest.
 
     The fewest failures per replica wins. Ties go to the largest variant, and then to the first.

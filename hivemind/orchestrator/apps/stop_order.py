@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 
 from consensus.queries.apps.dependencies import is_stopped
-from consensus.queries.apps.stop_order import find_ending_dependents
+from consensus.queries.apps.stop_order import find_stopping_dependents
 from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -31,14 +31,14 @@ class DeferredStops:
         for name in names:
             if name in state.stopped_apps:
                 with catch_and_report(f"app {name}"):
-                    if wall_s < (until_s := _compute_end_s(state, name)):
+                    if wall_s < (until_s := _compute_deferral_end_s(state, name)):
                         self._until_s[name] = until_s
         return names.difference(self._until_s)
 
 
-def _compute_end_s(state: State, name: str) -> float:
+def _compute_deferral_end_s(state: State, name: str) -> float:
     app = state.apps[name]
     if not is_stopped(state, app) or not any(task.wanted for task in state.list_app_tasks(name)):
         return -math.inf
-    dependents = find_ending_dependents(state, app.spec)
+    dependents = find_stopping_dependents(state, app.spec)
     return app.updated_at_s + dependents.bound_s if dependents.task_ids else -math.inf

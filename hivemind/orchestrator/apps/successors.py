@@ -16,10 +16,12 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.snapshot import attach_scheduling_requirements, build_scheduler_snapshot
 
 
-def map_irreplaceable(state: State, app: App, replica_set: ReplicaSet, tasks: Iterable[Task]) -> dict[str, str]:
+def map_tasks_without_successor(
+    state: State, app: App, replica_set: ReplicaSet, tasks: Iterable[Task]
+) -> dict[str, str]:
     """Return the serving `tasks` that must stay because no node would accept their replacement, with the reason.
 
     The result is keyed by task id. Capacity, ports and devices are ignored, because stopping the task may free them.
@@ -52,12 +54,15 @@ def explain_no_successors(state: State, app: App) -> str:
 def _map_unplaceable(state: State, successors: list[Task]) -> dict[str, str]:
     if not successors:
         return {}
-    wishes = [replace(wish, demand=_omit_held(wish.demand)) for _, wish in describe_tasks(state, successors)]
-    decisions = place(take_snapshot(state, wishes, NodeMetrics(), ReservedCache()), wishes)
+    wishes = [
+        replace(wish, demand=_ignore_freeable_resources(wish.demand))
+        for _, wish in attach_scheduling_requirements(state, successors)
+    ]
+    decisions = place(build_scheduler_snapshot(state, wishes, NodeMetrics(), ReservedCache()), wishes)
     return {each.task_id: each.message for each in decisions if each.node_id is None}
 
 
-def _omit_held(demand: Demand) -> Demand:
+def _ignore_freeable_resources(demand: Demand) -> Demand:
     ports = frozenset[HostPort]()
     return replace(
         demand.assume_unchecked_paths(), cpu=0.0, memory_bytes=0, bound_ports=ports, host_ports=ports, devices=()
@@ -73,6 +78,6 @@ def explain_irreplaceable(state: State, app: App) -> str:
             for task in tasks
             if not is_up_to_date(state, task, each.revisions[slot])
         )
-        if reasons := map_irreplaceable(state, app, each, old):
+        if reasons := map_tasks_without_successor(state, app, each, old):
             return min(reasons.values())
     return ""

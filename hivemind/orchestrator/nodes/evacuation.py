@@ -20,7 +20,7 @@ def plan(state: State, config: OrchestratorConfig, wall_s: float) -> list[Evacua
     return [EvacuateNode(node.id) for node in _list_blocked_nodes(state) if wall_s >= _evacuation_time_s(node, config)]
 
 
-def due_at_s(state: State, config: OrchestratorConfig) -> float:
+def find_next_evacuation_s(state: State, config: OrchestratorConfig) -> float:
     """Return when the next node must be evacuated, in Unix seconds, or infinity for never."""
     return min((_evacuation_time_s(node, config) for node in _list_blocked_nodes(state)), default=float("inf"))
 
@@ -29,7 +29,7 @@ def _list_blocked_nodes(state: State) -> Iterator[Node]:
     for _, node in sorted(state.nodes.items()):
         # Skip unreachable nodes: they could not confirm that a replica has stopped, and their replicas may be serving
         # well.
-        is_due = node.holds_tasks and node.obstacle is not None and not node.evacuated
+        is_due = node.has_live_tasks and node.obstacle is not None and not node.evacuated
         if is_due and node.condition(ConditionKind.UNREACHABLE) is None:
             yield node
 

@@ -13,10 +13,10 @@ from consensus.model.node import Node, NodeStatus
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState
-from hivemind.orchestrator.nodes.observer import Evidence, is_back
+from hivemind.orchestrator.nodes.observer import LivenessEvidence, is_same_daemon_alive
 
 
-def plan(state: State, evidence: Mapping[str, Evidence], config: OrchestratorConfig) -> list[SetNodeStatus]:
+def plan(state: State, evidence: Mapping[str, LivenessEvidence], config: OrchestratorConfig) -> list[SetNodeStatus]:
     """Return the commands for the node statuses that must change.
 
     A JOINING node becomes ready only through its own `StartNode` command.
@@ -24,7 +24,7 @@ def plan(state: State, evidence: Mapping[str, Evidence], config: OrchestratorCon
     changes = []
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         observed = evidence.get(node.id)
-        change = None if observed is None else _new_status(state, node, observed, config)
+        change = None if observed is None else _decide_new_status(state, node, observed, config)
         if change is not None:
             status, message = change
             changes.append(
@@ -45,41 +45,43 @@ def _find_restart_grace_s(state: State, node: Node, config: OrchestratorConfig) 
     return min((config.restart_grace_s, *(group.lease_s for group in written)))
 
 
-def _new_status(
-    state: State, node: Node, observed: Evidence, config: OrchestratorConfig
+def _decide_new_status(
+    state: State, node: Node, observed: LivenessEvidence, config: OrchestratorConfig
 ) -> tuple[NodeStatus, str] | None:
     match node.status:
         case NodeStatus.READY:
-            return _status_after_ready(node, observed, config)
+            return _decide_ready_node_status(node, observed, config)
         case NodeStatus.RESTARTING:
-            if is_back(node, observed.view) and observed.answers:
+            if is_same_daemon_alive(node, observed.view) and observed.answers:
                 return NodeStatus.READY, ""
             if _announced_leave(node, observed):
                 return NodeStatus.LEFT, "left"
             grace_s = _find_restart_grace_s(state, node, config)
-            if observed.in_status_s >= grace_s and _silent(observed, config):
+            if observed.in_status_s >= grace_s and _is_silent_too_long(observed, config):
                 return NodeStatus.LOST, f"did not come back within {grace_s:g} s of its restart"
         case NodeStatus.LOST:
-            if is_back(node, observed.view) and observed.answers:
+            if is_same_daemon_alive(node, observed.view) and observed.answers:
                 return NodeStatus.READY, ""
     return None
 
 
-def _status_after_ready(node: Node, observed: Evidence, config: OrchestratorConfig) -> tuple[NodeStatus, str] | None:
+def _decide_ready_node_status(
+    node: Node, observed: LivenessEvidence, config: OrchestratorConfig
+) -> tuple[NodeStatus, str] | None:
     view = observed.view
     if view is not None and view.restarting and view.boot_id == node.boot_id:
         return NodeStatus.RESTARTING, "its daemon is restarting"
     if _announced_leave(node, observed):
         return NodeStatus.LEFT, "left"
-    if (view is None or view.state is not MemberState.ALIVE) and _silent(observed, config):
+    if (view is None or view.state is not MemberState.ALIVE) and _is_silent_too_long(observed, config):
         return NodeStatus.LOST, "it has stopped responding"
     return None
 
 
-def _announced_leave(node: Node, observed: Evidence) -> bool:
+def _announced_leave(node: Node, observed: LivenessEvidence) -> bool:
     view = observed.view
     return view is not None and view.state is MemberState.LEFT and not view.restarting and view.boot_id == node.boot_id
 
 
-def _silent(observed: Evidence, config: OrchestratorConfig) -> bool:
+def _is_silent_too_long(observed: LivenessEvidence, config: OrchestratorConfig) -> bool:
     return observed.silent_s is not None and observed.silent_s >= config.lost_after_s

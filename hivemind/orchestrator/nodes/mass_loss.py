@@ -17,7 +17,7 @@ from consensus.queries.volumes.volume_groups import find_mass_loss
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState
-from hivemind.orchestrator.nodes.observer import Evidence
+from hivemind.orchestrator.nodes.observer import LivenessEvidence
 
 _MIN_LOST_NODES = 2
 """Losing one node is never a mass loss, even if it is half of the cluster: its tasks move immediately."""
@@ -29,7 +29,7 @@ def pauses_rescheduling(state: State) -> bool:
 
 
 def plan(
-    state: State, evidence: Mapping[str, Evidence], config: OrchestratorConfig, wall_s: float
+    state: State, evidence: Mapping[str, LivenessEvidence], config: OrchestratorConfig, wall_s: float
 ) -> list[RaiseAlert | ResolveAlert]:
     """Return the command that raises or resolves the alert, if needed. `wall_s` is Unix time, as in the state."""
     alert = find_mass_loss(state)
@@ -38,7 +38,11 @@ def plan(
     # Nodes that are about to be lost count, too, or the tasks of the first one would move before the others are lost.
     silent = [node for node in staying if _is_silent(node, evidence.get(node.id), config)]
     if alert is None:
-        lost = [node for node in nodes if node.status is NodeStatus.LOST and _age_s(node, wall_s) < config.settle_s]
+        lost = [
+            node
+            for node in nodes
+            if node.status is NodeStatus.LOST and _time_in_status_s(node, wall_s) < config.settle_s
+        ]
         down, base = len(lost) + len(silent), len(lost) + len(staying)
         if down < _MIN_LOST_NODES or 3 * down <= base:
             return []
@@ -58,18 +62,18 @@ def plan(
     loss_began_at_s = alert.created_at_s - 2 * config.settle_s
     lost = [node for node in nodes if node.status is NodeStatus.LOST and node.status_since_s >= loss_began_at_s]
     ready = sum(node.status is NodeStatus.READY for node in staying) - len(silent)
-    settled = not silent and all(_age_s(node, wall_s) >= config.settle_s for node in (*lost, *staying))
+    settled = not silent and all(_time_in_status_s(node, wall_s) >= config.settle_s for node in (*lost, *staying))
     if settled and 2 * ready > len(lost) + len(staying):
         return [ResolveAlert(alert.id)]
     return []
 
 
-def _age_s(node: Node, wall_s: float) -> float:
+def _time_in_status_s(node: Node, wall_s: float) -> float:
     """Return how long the node has had its current status."""
     return wall_s - node.status_since_s
 
 
-def _is_silent(node: Node, evidence: Evidence | None, config: OrchestratorConfig) -> bool:
+def _is_silent(node: Node, evidence: LivenessEvidence | None, config: OrchestratorConfig) -> bool:
     """Whether a ready node is not alive in gossip, and silent on the peer channel for half of `lost_after_s`."""
     if node.status is not NodeStatus.READY or evidence is None or evidence.silent_s is None:
         return False

@@ -15,7 +15,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState, MemberView
 
 
-class Evidence(Struct, frozen=True, kw_only=True):
+class LivenessEvidence(Struct, frozen=True, kw_only=True):
     """The leader's observations of one node.
 
     Attributes:
@@ -42,7 +42,7 @@ class _PingState(Struct):
     answered: bool = False
 
 
-class Observer:
+class NodeObserver:
     """Collects observations of the nodes during one leadership term."""
 
     def __init__(self, self_id: str, config: OrchestratorConfig) -> None:
@@ -76,7 +76,7 @@ class Observer:
             return view.state is not MemberState.ALIVE
         if node.status is NodeStatus.RESTARTING:
             return True
-        return node.status is NodeStatus.LOST and is_back(node, view)
+        return node.status is NodeStatus.LOST and is_same_daemon_alive(node, view)
 
     def answered(self, node_id: str, now_s: float) -> None:
         """Record that the node responded to a ping."""
@@ -90,18 +90,21 @@ class Observer:
         if asked is not None:
             asked.answered = False
 
-    def evidence(self, now_s: float) -> dict[str, Evidence]:
+    def evidence(self, now_s: float) -> dict[str, LivenessEvidence]:
         """Return the observations of all nodes from the last `check_once`, by node id."""
-        return {node_id: self._evidence(node_id, since_s, now_s) for node_id, (_, since_s) in self._since_s.items()}
+        return {
+            node_id: self._collect_node_evidence(node_id, since_s, now_s)
+            for node_id, (_, since_s) in self._since_s.items()
+        }
 
-    def _evidence(self, node_id: str, since_s: float, now_s: float) -> Evidence:
+    def _collect_node_evidence(self, node_id: str, since_s: float, now_s: float) -> LivenessEvidence:
         view, in_status_s = self._views.get(node_id), now_s - since_s
         if node_id == self._self_id:
-            return Evidence(view=view, in_status_s=in_status_s, answers=True)
+            return LivenessEvidence(view=view, in_status_s=in_status_s, answers=True)
         asked = self._asked.get(node_id)
         if asked is None:
-            return Evidence(view=view, in_status_s=in_status_s)
-        return Evidence(
+            return LivenessEvidence(view=view, in_status_s=in_status_s)
+        return LivenessEvidence(
             view=view, in_status_s=in_status_s, silent_s=max(0.0, now_s - asked.heard_s), answers=asked.answered
         )
 
@@ -123,7 +126,7 @@ class Observer:
         return deadlines_s
 
 
-def is_back(node: Node, view: MemberView | None) -> bool:
+def is_same_daemon_alive(node: Node, view: MemberView | None) -> bool:
     """Return whether the daemon process that the cluster knows is alive in gossip and is not restarting.
 
     A new daemon process announces itself instead, with `StartNode`.

@@ -12,7 +12,7 @@ import trio
 
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Ping
-from hivemind.orchestrator.nodes.observer import Observer
+from hivemind.orchestrator.nodes.observer import NodeObserver
 from runtime.peers.errors import PeerError
 from runtime.supervision.workers import Work
 
@@ -24,7 +24,9 @@ class Pinger:
         on_news: called when a node starts responding, because that may change its status.
     """
 
-    def __init__(self, ping: Ping, observer: Observer, config: OrchestratorConfig, on_news: Callable[[], None]) -> None:
+    def __init__(
+        self, ping: Ping, observer: NodeObserver, config: OrchestratorConfig, on_news: Callable[[], None]
+    ) -> None:
         self._ping = ping
         self._observer = observer
         self._config = config

@@ -20,7 +20,7 @@ from consensus.model.task import Task, TaskState
 from consensus.queries.apps.lost_replicas import is_on_lost_node
 from consensus.queries.stacks import migrations
 from consensus.queries.volumes.volume_groups import list_task_groups
-from consensus.queries.volumes.writers import awaits_end_of, waits_for_node
+from consensus.queries.volumes.writers import awaits_end_of, must_wait_for_lost_node
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
@@ -34,7 +34,7 @@ Kubernetes waits equally long for a node (`default-unreachable-toleration-second
 """
 
 
-class _Step(enum.Enum):
+class _RescheduleAction(enum.Enum):
     WAIT = enum.auto()
     RELEASE = enum.auto()
     """Delete the task, and create its successor."""
@@ -42,7 +42,7 @@ class _Step(enum.Enum):
     REMOVE = enum.auto()
 
 
-def awaits_nodes(state: State) -> bool:
+def has_tasks_on_lost_nodes(state: State) -> bool:
     """Whether a lost node has tasks, which may have to be replaced after some time."""
     return any(node.status is NodeStatus.LOST and state.task_ids_by_node.get(node.id) for node in state.nodes.values())
 
@@ -57,51 +57,51 @@ def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | Re
     stranded: list[Task] = []
     for node_id, task_ids in state.task_ids_by_node.items():
         node = state.nodes.get(node_id)
-        if node is None or not node.holds_tasks:
+        if node is None or not node.has_live_tasks:
             stranded += map(state.tasks.__getitem__, task_ids)
     successors: dict[tuple[str, int, int], list[Task]] = defaultdict(list)
     for app in {task.app for task in stranded}:
         for task in state.list_app_tasks(app):
             if task.wanted and not is_on_lost_node(state, task):
                 successors[app, task.revision, task.slot].append(task)
-    chosen: dict[_Step, list[str]] = defaultdict(list)
+    chosen: dict[_RescheduleAction, list[str]] = defaultdict(list)
     slots: dict[tuple[str, int], list[int]] = defaultdict(list)
     for task in sorted(stranded, key=lambda task: task.id):
         with catch_and_report(f"container {task.id}"):
-            step = _choose_step(state, task, successors[task.app, task.revision, task.slot], wall_s)
+            step = _choose_reschedule_action(state, task, successors[task.app, task.revision, task.slot], wall_s)
             chosen[step].append(task.id)
-            if step is _Step.ADD_SUCCESSOR:
+            if step is _RescheduleAction.ADD_SUCCESSOR:
                 slots[task.app, task.revision].append(task.slot)
     return [
-        *map(RescheduleTasks, batched(chosen[_Step.RELEASE])),
-        *map(RemoveTasks, batched(chosen[_Step.REMOVE])),
+        *map(RescheduleTasks, batched(chosen[_RescheduleAction.RELEASE])),
+        *map(RemoveTasks, batched(chosen[_RescheduleAction.REMOVE])),
         *(CreateTasks(app, batch, revision) for (app, revision), free in slots.items() for batch in batched(free)),
     ]
 
 
-def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: float) -> _Step:
+def _choose_reschedule_action(state: State, task: Task, successors: Sequence[Task], wall_s: float) -> _RescheduleAction:
     """Decide what to do with a task whose node is gone.
 
     `successors` are the desired tasks of its slot that are not on lost nodes.
     """
-    if waits_for_node(state, task):
-        return _Step.WAIT
+    if must_wait_for_lost_node(state, task):
+        return _RescheduleAction.WAIT
     node, app = state.nodes.get(task.node_id or ""), state.apps.get(task.app)
     if node is None or node.status is not NodeStatus.LOST or not task.wanted or app is None:
-        return _Step.RELEASE
+        return _RescheduleAction.RELEASE
     if any(group.fence == "armed" and group.failover is None for group in list_task_groups(state, task)):
         # No replacement can start before the volume's lease expires. If only the daemon was killed, it is back by then.
-        return _Step.WAIT
+        return _RescheduleAction.WAIT
     # The successor of a one-shot that has completed, or of a migration that has started, would do its work again.
-    if task.has_completed or state.has_finished_for_good(task) or migrations.must_stay(state, app, task):
-        return _Step.WAIT
+    if task.has_completed or state.is_permanently_finished(task) or migrations.must_stay_on_node(state, app, task):
+        return _RescheduleAction.WAIT
     if wall_s - node.status_since_s < _find_reschedule_delay_s(state, app, node, task):
-        return _Step.WAIT
+        return _RescheduleAction.WAIT
     if not _may_stay_beside_successor(state, app, node, task):
-        return _Step.RELEASE
+        return _RescheduleAction.RELEASE
     if any(state.serves(each) or each.has_completed or awaits_end_of(each, task) for each in successors):
-        return _Step.REMOVE
-    return _Step.WAIT if successors else _Step.ADD_SUCCESSOR
+        return _RescheduleAction.REMOVE
+    return _RescheduleAction.WAIT if successors else _RescheduleAction.ADD_SUCCESSOR
 
 
 def _find_reschedule_delay_s(state: State, app: App, node: Node, task: Task) -> float:

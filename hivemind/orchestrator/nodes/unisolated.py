@@ -14,7 +14,7 @@ from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.snapshot import attach_scheduling_requirements, build_scheduler_snapshot
 
 
 def plan(state: State, node_metrics: NodeMetrics) -> list[RemoveTasks]:
@@ -22,16 +22,16 @@ def plan(state: State, node_metrics: NodeMetrics) -> list[RemoveTasks]:
 
     Their replacements are placed like any new task. A task whose volumes' data is on the node stays there.
     """
-    waiting = [wish for _, wish in describe_tasks(state, _find_waiting(state))]
+    waiting = [wish for _, wish in attach_scheduling_requirements(state, _find_stuck_tasks(state))]
     if not waiting:
         return []
-    decisions = place(take_snapshot(state, waiting, node_metrics, ReservedCache()), waiting)
+    decisions = place(build_scheduler_snapshot(state, waiting, node_metrics, ReservedCache()), waiting)
     return [RemoveTasks(batch) for batch in batched([each.task_id for each in decisions if each.node_id is not None])]
 
 
-def _find_waiting(state: State) -> Iterator[Task]:
+def _find_stuck_tasks(state: State) -> Iterator[Task]:
     for node in state.nodes.values():
-        if node.holds_tasks and node.condition(ConditionKind.NO_ISOLATION) is not None:
+        if node.has_live_tasks and node.condition(ConditionKind.NO_ISOLATION) is not None:
             for task in state.list_node_tasks(node.id):
                 has_anonymous_data = task.id in state.task_volumes or find_slot_volumes(state, task) is not None
                 is_free = task.wanted and task.awaits_address and not has_anonymous_data

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import Evidence
+from hivemind.orchestrator.nodes.observer import LivenessEvidence
 
 
 class AddVoter(Struct, frozen=True):
@@ -46,7 +46,7 @@ def plan(
     self_id: str,
     voters: Sequence[str],
     caught_up: Callable[[str], bool],
-    evidence: Mapping[str, Evidence],
+    evidence: Mapping[str, LivenessEvidence],
     config: OrchestratorConfig,
 ) -> VoterChange | None:
     """Return the next voter change, or None.
@@ -60,52 +60,54 @@ def plan(
     gone = [v for v in others if v not in nodes or nodes[v].status in (NodeStatus.LEFT, NodeStatus.JOINING)]
     if gone:
         return RemoveVoter(gone[0])
-    candidates = _candidates(members, nodes, voters, caught_up)
+    candidates = _list_voter_candidates(members, nodes, voters, caught_up)
     wanted = desired_voter_count(len(members))
     missing = wanted - len(voters)
-    if _leaves(nodes.get(self_id)) and (missing < 0 or not others or self_id not in nodes):
+    if _is_leader_leaving(nodes.get(self_id)) and (missing < 0 or not others or self_id not in nodes):
         # The leader must not remain as the only voter and then leave: the others could not elect a new one.
         return RemoveVoter(self_id) if others else AddVoter(candidates[0]) if candidates else None
     if missing < 0:
-        return RemoveVoter(_surplus(others, nodes, voters))
+        return RemoveVoter(_choose_voter_to_remove(others, nodes, voters))
     lost = [voter for voter in others if _is_lost_past_grace(nodes[voter], evidence.get(voter), config)]
     if lost and candidates:
         return RemoveVoter(lost[0])
     if missing and candidates and len(candidates) >= (1 if len(voters) % 2 == 0 else 2):
         return AddVoter(candidates[0])
-    if not missing and candidates and _spreads_better(candidates[0], others, nodes, voters):
+    if not missing and candidates and _improves_zone_spread(candidates[0], others, nodes, voters):
         return AddVoter(candidates[0])
-    return _hand_over(nodes, self_id, others, caught_up)
+    return _plan_leadership_transfer(nodes, self_id, others, caught_up)
 
 
-def _zones(nodes: Mapping[str, Node], voters: Sequence[str]) -> Counter[str | None]:
+def _count_voters_by_zone(nodes: Mapping[str, Node], voters: Sequence[str]) -> Counter[str | None]:
     """Return the number of voters in each zone. Nodes without a zone count as one zone."""
-    return Counter(_zone(nodes[voter]) for voter in voters if voter in nodes)
+    return Counter(_get_zone(nodes[voter]) for voter in voters if voter in nodes)
 
 
-def _zone(node: Node) -> str | None:
+def _get_zone(node: Node) -> str | None:
     return node.all_labels.get(ZONE)
 
 
-def _surplus(others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[str]) -> str:
+def _choose_voter_to_remove(others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[str]) -> str:
     """Return the voter to remove: a lost one, or else the newest member of the zone with the most voters."""
-    zones = _zones(nodes, voters)
+    zones = _count_voters_by_zone(nodes, voters)
 
     def rank(voter: str) -> tuple[bool, int, float, str]:
         node = nodes[voter]
-        return (not node.holds_tasks, zones[_zone(node)], node.joined_at_s, voter)
+        return (not node.has_live_tasks, zones[_get_zone(node)], node.joined_at_s, voter)
 
     return max(others, key=rank)
 
 
-def _spreads_better(candidate: str, others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[str]) -> bool:
+def _improves_zone_spread(
+    candidate: str, others: Sequence[str], nodes: Mapping[str, Node], voters: Sequence[str]
+) -> bool:
     """Return whether a non-leader voter is in a zone with at least two more voters than the candidate's."""
-    zones = _zones(nodes, voters)
-    here = zones[_zone(nodes[candidate])]
-    return nodes[candidate].schedulable and any(zones[_zone(nodes[voter])] >= here + 2 for voter in others)
+    zones = _count_voters_by_zone(nodes, voters)
+    here = zones[_get_zone(nodes[candidate])]
+    return nodes[candidate].schedulable and any(zones[_get_zone(nodes[voter])] >= here + 2 for voter in others)
 
 
-def _hand_over(
+def _plan_leadership_transfer(
     nodes: Mapping[str, Node], self_id: str, others: Sequence[str], caught_up: Callable[[str], bool]
 ) -> HandOver | None:
     leader = nodes.get(self_id)
@@ -115,11 +117,11 @@ def _hand_over(
     return HandOver(heirs[0]) if heirs else None
 
 
-def may_change(
+def is_change_pending(
     nodes: Mapping[str, Node],
     self_id: str,
     voters: Sequence[str],
-    evidence: Mapping[str, Evidence],
+    evidence: Mapping[str, LivenessEvidence],
     config: OrchestratorConfig,
 ) -> bool:
     """Return whether a voter change would be due if all nodes had caught up with the log.
@@ -129,23 +131,23 @@ def may_change(
     return plan(nodes, self_id, voters, lambda node_id: True, evidence, config) is not None
 
 
-def _candidates(
+def _list_voter_candidates(
     members: Sequence[Node], nodes: Mapping[str, Node], voters: Sequence[str], caught_up: Callable[[str], bool]
 ) -> list[str]:
     """Return the nodes that could become voters, starting with those in the zones with the fewest voters."""
-    zones = _zones(nodes, voters)
+    zones = _count_voters_by_zone(nodes, voters)
     able = [
         node
         for node in members
         if node.status is NodeStatus.READY and not node.draining and node.id not in voters and caught_up(node.id)
     ]
-    able.sort(key=lambda node: (node.maintenance, zones[_zone(node)], node.joined_at_s, node.id))
+    able.sort(key=lambda node: (node.maintenance, zones[_get_zone(node)], node.joined_at_s, node.id))
     return [node.id for node in able]
 
 
-def _leaves(leader: Node | None) -> bool:
+def _is_leader_leaving(leader: Node | None) -> bool:
     return leader is None or leader.draining or leader.status is NodeStatus.LEFT
 
 
-def _is_lost_past_grace(node: Node, observed: Evidence | None, config: OrchestratorConfig) -> bool:
+def _is_lost_past_grace(node: Node, observed: LivenessEvidence | None, config: OrchestratorConfig) -> bool:
     return node.status is NodeStatus.LOST and observed is not None and observed.in_status_s >= config.voter_grace_s

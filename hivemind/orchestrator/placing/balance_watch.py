@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.nodes.mass_loss import pauses_rescheduling
@@ -15,7 +15,7 @@ MIN_SEARCH_INTERVAL_S = 1.0
 """The minimum time between two searches. A move takes about as long."""
 
 
-class BalanceWatch:
+class RebalanceTrigger:
     """Tracks the changes that call for a rebalancing search.
 
     In all methods, `wall_s` is Unix time, as in the state, and `now_s` is event loop time.
@@ -30,7 +30,7 @@ class BalanceWatch:
         self._looked_wall_s = 0.0
         self._settles: tuple[object, object, list[float]] = (None, None, [])
 
-    def touched(self, apps: Iterable[str]) -> None:
+    def mark_apps_changed(self, apps: Iterable[str]) -> None:
         """Record that these apps, or their tasks, have changed."""
         self._touched.update(apps)
 
@@ -40,9 +40,9 @@ class BalanceWatch:
             return frozenset()
         if now_s < self._next_look_s or not self._has_changes(state, wall_s):
             return None
-        if self._changed(state) or self._settled(state, wall_s):
+        if self._has_cluster_changed(state) or self._has_node_become_stable(state, wall_s):
             # A single replica cannot be spread better.
-            self._touched.update(state.get_members(lookups.APPS_BY_TRAIT, "several replicas"))
+            self._touched.update(state.get_indexed_keys(lookups.APPS_BY_TRAIT, "several replicas"))
         if state.moves is not self._moves:
             # The last search stopped at the first move, so it may not have checked all apps.
             self._touched |= self._looked_at
@@ -61,20 +61,25 @@ class BalanceWatch:
 
     def _has_changes(self, state: State, wall_s: float) -> bool:
         moved = state.moves is not self._moves
-        return bool(self._touched) or moved or self._changed(state) or self._settled(state, wall_s)
+        return (
+            bool(self._touched)
+            or moved
+            or self._has_cluster_changed(state)
+            or self._has_node_become_stable(state, wall_s)
+        )
 
-    def _changed(self, state: State) -> bool:
+    def _has_cluster_changed(self, state: State) -> bool:
         """Whether nodes or settings have changed, or a mass loss has begun or ended, which concerns all apps."""
         return any(a is not b for a, b in zip(_basis(state), self._basis, strict=True))
 
-    def _settled(self, state: State, wall_s: float) -> bool:
+    def _has_node_become_stable(self, state: State, wall_s: float) -> bool:
         """Return whether a node has been ready for `rebalance_settle_s`, and had not been at the last search."""
         return any(self._looked_wall_s < at_s <= wall_s for at_s in self._settle_times_s(state))
 
     def _settle_times_s(self, state: State) -> list[float]:
         nodes, settings, times_s = self._settles
         if nodes is not state.nodes or settings is not state.settings:
-            settle_s = section_of(state.settings, SchedulerSettings).rebalance_settle_s
+            settle_s = read_settings_section(state.settings, SchedulerSettings).rebalance_settle_s
             times_s = [node.status_since_s + settle_s for node in state.nodes.values() if node.schedulable]
             self._settles = state.nodes, state.settings, times_s
         return times_s

@@ -12,15 +12,15 @@ from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Deployed, Refusal, conflict
-from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.queries.namespaces import WORKLOADS, make_namespace_lookup
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from hivemind.orchestrator.apps import global_apps, replicas
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.place import ExplainedPlacement, explain_all
-from hivemind.orchestrator.scheduler.snapshot import pending_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.place import ExplainedPlacement, place_with_explanations
+from hivemind.orchestrator.scheduler.snapshot import build_scheduler_snapshot, list_pending_tasks
 
 
 class DryRun(Struct, frozen=True):
@@ -59,8 +59,10 @@ def dry_run(
         for step in missing:
             apply_command(draft, step)
     after = draft.state
-    tasks = [replace(pending, demand=pending.demand.assume_unchecked_paths()) for _, pending in pending_tasks(after)]
-    explained = explain_all(take_snapshot(after, tasks, node_metrics, ReservedCache()), tasks)
+    tasks = [
+        replace(pending, demand=pending.demand.assume_unchecked_paths()) for _, pending in list_pending_tasks(after)
+    ]
+    explained = place_with_explanations(build_scheduler_snapshot(after, tasks, node_metrics, ReservedCache()), tasks)
     by_task = {one.placement.task_id: one for one in explained}
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
     preempted = [
@@ -73,7 +75,7 @@ def dry_run(
     return DryRun([by_task[task.id] for task in after.list_app_tasks(name) if task.id in by_task], preempted)
 
 
-def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
+def simulate_replica_placement(draft: Draft, spec: AppSpec) -> list[Placement]:
     """Deploy a spec to the draft, and return each replica's placement, or an empty list if the spec is refused."""
     _remove_existing_app(draft, spec)
     if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
@@ -81,10 +83,10 @@ def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
     state = draft.state
     tasks = [
         replace(each, demand=each.demand.assume_unchecked_paths())
-        for task, each in pending_tasks(state)
+        for task, each in list_pending_tasks(state)
         if task.app == outcome.name
     ]
-    explained = explain_all(take_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
+    explained = place_with_explanations(build_scheduler_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
     placed = map(draft.state.tasks.__getitem__, outcome.task_ids)
     return [Placement(task.id, task.node_id, task.placement_message) for task in placed]
@@ -92,7 +94,7 @@ def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
 
 def _remove_existing_app(draft: Draft, spec: AppSpec) -> None:
     """Remove the app named like `spec` and its tasks from the draft. Its volumes stay on their nodes."""
-    name = find_or_make_key(map_namespaces(draft.state, *WORKLOADS), spec.namespace, spec.name)
+    name = find_or_make_key(make_namespace_lookup(draft.state, *WORKLOADS), spec.namespace, spec.name)
     if name in draft.state.apps:
         apply_command(draft, DeleteApp(name))
         for task in draft.state.list_app_tasks(name):
@@ -108,10 +110,13 @@ def explain_unreschedulable(state: State, node_id: str) -> dict[str, str]:
     after = draft.state
     tasks = [
         replace(each, demand=each.demand.assume_unchecked_paths())
-        for task, each in pending_tasks(after)
+        for task, each in list_pending_tasks(after)
         if task.id not in state.tasks
     ]
     placements = (
-        one.placement for one in explain_all(take_snapshot(after, tasks, NodeMetrics(), ReservedCache()), tasks)
+        one.placement
+        for one in place_with_explanations(
+            build_scheduler_snapshot(after, tasks, NodeMetrics(), ReservedCache()), tasks
+        )
     )
     return {after.tasks[each.task_id].app: each.message for each in placements if each.node_id is None}

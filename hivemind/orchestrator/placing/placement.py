@@ -29,13 +29,13 @@ from consensus.model.wait import (
     AwaitsRoom,
     AwaitsWriter,
     Wait,
-    sentence,
+    format_wait_reason,
 )
-from consensus.queries.backups.restores import is_task_held
+from consensus.queries.backups.restores import is_task_blocked_by_restore
 from consensus.queries.nodes.stranded import describe_stranded
-from consensus.queries.stacks.operations import find_task_conflict
+from consensus.queries.stacks.operations import find_migration_conflict
 from consensus.queries.volumes.pool_moves import map_awaited_moves
-from consensus.queries.volumes.writers import find_contested_volume, map_blockers, places_successor_early
+from consensus.queries.volumes.writers import find_contested_volume, map_blocking_writers, places_successor_early
 from consensus.store.state import State
 from hivemind.orchestrator.apps import dependencies
 from hivemind.orchestrator.batches import batched
@@ -43,7 +43,7 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.place import place
 from hivemind.orchestrator.scheduler.preempt import Preemption, plan_preemptions
-from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, pending_tasks, take_snapshot
+from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, build_scheduler_snapshot, list_pending_tasks
 
 PlacementRequest = tuple[Task, PendingTask]
 """An unplaced task, and the scheduler's description of its requirements."""
@@ -64,31 +64,42 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
     Tasks that still get no node are included only if their message changes.
     """
     cache = ReservedCache() if cache is None else cache
-    pending, commands = pending_tasks(state), list[PlaceTasks | RemoveTasks]()
-    pending = [(task, wish) for task, wish in pending if not is_task_held(state, task)]
+    pending, commands = list_pending_tasks(state), list[PlaceTasks | RemoveTasks]()
+    pending = [(task, wish) for task, wish in pending if not is_task_blocked_by_restore(state, task)]
     awaited_apps = dependencies.map_awaited_apps(state)
     if awaited_apps:
-        held = [_waiting(task, wait) for task, _ in pending if (wait := awaited_apps.get((task.app, task.revision)))]
-        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
+        held = [
+            _make_waiting_placement(task, wait)
+            for task, _ in pending
+            if (wait := awaited_apps.get((task.app, task.revision)))
+        ]
+        commands += _make_place_commands(state, [decision for decision in held if _changes_message(state, decision)])
         pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
     if moving := map_awaited_moves(state, [task for task, _ in pending]):
-        held = [_waiting(task, AwaitsMove(short(moving[task.id]))) for task, _ in pending if task.id in moving]
-        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
+        held = [
+            _make_waiting_placement(task, AwaitsMove(short(moving[task.id])))
+            for task, _ in pending
+            if task.id in moving
+        ]
+        commands += _make_place_commands(state, [decision for decision in held if _changes_message(state, decision)])
         pending = [(task, wish) for task, wish in pending if task.id not in moving]
-    if claims := {task.id: claim for task, _ in pending if (claim := find_task_conflict(state, task))}:
-        held = [_waiting(state.tasks[key], AwaitsOperation(claim.describe())) for key, claim in claims.items()]
-        commands += _place_tasks(state, [decision for decision in held if _changes_message(state, decision)])
+    if claims := {task.id: claim for task, _ in pending if (claim := find_migration_conflict(state, task))}:
+        held = [
+            _make_waiting_placement(state.tasks[key], AwaitsOperation(claim.describe()))
+            for key, claim in claims.items()
+        ]
+        commands += _make_place_commands(state, [decision for decision in held if _changes_message(state, decision)])
         pending = [(task, wish) for task, wish in pending if task.id not in claims]
     if not pending:
         return commands
-    snapshot = take_snapshot(state, [wish for _, wish in pending], node_metrics, cache)
-    writers = map_blockers(state, [task for task, _ in pending])
+    snapshot = build_scheduler_snapshot(state, [wish for _, wish in pending], node_metrics, cache)
+    writers = map_blocking_writers(state, [task for task, _ in pending])
     if writers:
         followers = [(task, wish) for task, wish in pending if task.id in writers]
-        commands += _place_tasks(state, _follow_writers(state, snapshot, followers, writers))
+        commands += _make_place_commands(state, _place_tasks_awaiting_writers(state, snapshot, followers, writers))
         pending = [(task, wish) for task, wish in pending if task.id not in writers]
     decisions, made = _place_or_preempt(state, snapshot, pending, cache)
-    commands += _place_tasks(state, decisions)
+    commands += _make_place_commands(state, decisions)
     # Older versions do not know the field `preempted_by`.
     names_cause = state.feature_level >= FIELDS_SINCE[RemoveTasks, "preempted_by"]
     for app, rooms in groupby(made, key=lambda room: room.task.app):
@@ -105,21 +116,21 @@ def _place_or_preempt(
     if waiting:
         room_on = {room.task.id: room.node_id for room in plan_preemptions(state, waiting, snapshot.settings, cache)}
         pending = [(task, replace(wish, room_on=room_on.get(task.id))) for task, wish in pending]
-    decided = _one_writer_each(state, pending, place(snapshot, [wish for _, wish in pending]))
+    decided = _enforce_single_writers(state, pending, place(snapshot, [wish for _, wish in pending]))
     failed = [request for request, decision in decided if decision.node_id is None and decision.waits_for is None]
     # Preempt only if this plan places nothing, because `plan_preemptions` does not see the capacity that new placements
     # use.
     settled = all(decision.node_id is None for _, decision in decided)
     made = plan_preemptions(state, failed, snapshot.settings, cache) if settled else []
-    awaited_rooms = {room.task.id: _waiting(room.task, AwaitsRoom(room.node_id)) for room in made}
+    awaited_rooms = {room.task.id: _make_waiting_placement(room.task, AwaitsRoom(room.node_id)) for room in made}
     news = []
     for (task, wish), decision in decided:
         if decision.node_id is None:
             decision = awaited_rooms.get(task.id) or _explain_stranded_data(state, task, wish, decision)
             if (wish.demand.bound_ports or wish.demand.host_ports) and decision.waits_for is None:
-                decision = _await_port(state, snapshot, task, wish) or decision
+                decision = _decide_port_wait(state, snapshot, task, wish) or decision
             if wish.demand.devices and decision.waits_for is None:
-                decision = _await_device(state, snapshot, task, wish) or decision
+                decision = _decide_device_wait(state, snapshot, task, wish) or decision
             if not _changes_message(state, decision) or (not settled and awaits_capacity(task)):
                 continue
         news.append(decision)
@@ -135,8 +146,8 @@ def _explain_stranded_data(state: State, task: Task, wish: PendingTask, decision
     return replace(decision, message=describe_stranded(state, task) or decision.message)
 
 
-def _waiting(task: Task, wait: Wait) -> Placement:
-    return Placement(task.id, message=sentence(wait, task.app), waits_for=wait)
+def _make_waiting_placement(task: Task, wait: Wait) -> Placement:
+    return Placement(task.id, message=format_wait_reason(wait, task.app), waits_for=wait)
 
 
 def _changes_message(state: State, decision: Placement) -> bool:
@@ -144,13 +155,13 @@ def _changes_message(state: State, decision: Placement) -> bool:
     return decision.message != state.tasks[decision.task_id].placement_message
 
 
-def _place_tasks(state: State, decisions: list[Placement]) -> list[PlaceTasks]:
+def _make_place_commands(state: State, decisions: list[Placement]) -> list[PlaceTasks]:
     if state.feature_level < FIELDS_SINCE[Placement, "waits_for"]:
         decisions = [replace(decision, waits_for=None) if decision.waits_for else decision for decision in decisions]
     return [PlaceTasks(batch) for batch in batched(decisions)]
 
 
-def _one_writer_each(
+def _enforce_single_writers(
     state: State, pending: Iterable[PlacementRequest], decisions: Iterable[Placement]
 ) -> list[tuple[PlacementRequest, Placement]]:
     """Among new tasks that must not write to the same volume, place only the first, and make the others wait."""
@@ -164,12 +175,14 @@ def _one_writer_each(
                 for name in written:
                     writers.setdefault((task.app, name), []).append(task)
             else:
-                decision = _waiting(task, AwaitsWriter(other.id, find_contested_volume(state, task, other)))
+                decision = _make_waiting_placement(
+                    task, AwaitsWriter(other.id, find_contested_volume(state, task, other))
+                )
         allowed.append(((task, wish), decision))
     return allowed
 
 
-def _follow_writers(
+def _place_tasks_awaiting_writers(
     state: State, snapshot: Snapshot, pending: Sequence[PlacementRequest], writers: Mapping[str, Task]
 ) -> list[Placement]:
     """Decide on tasks that must not start until another task has stopped writing to a volume.
@@ -182,7 +195,7 @@ def _follow_writers(
     for writer in {writer.id: writer for writer in writers.values()}.values():
         if writer.node_id in reserved:
             reserved[writer.node_id] = reserved[writer.node_id].without(state.resolve_spec(writer).all_resources)
-    held = _release_devices(state, snapshot, writers.values())
+    held = _predict_held_devices(state, snapshot, writers.values())
     decisions = place(replace(snapshot, reserved=reserved, held_devices=held), [wish for _, wish in pending])
     news = []
     for (task, wish), decision in zip(pending, decisions, strict=True):
@@ -190,13 +203,15 @@ def _follow_writers(
         # A task that needs devices cannot prepare its container until it is known which devices are free.
         follows = decision.node_id == writer.node_id and places_successor_early(state) and not wish.demand.devices
         if decision.node_id is not None and not follows:
-            decision = _waiting(task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer)))
+            decision = _make_waiting_placement(
+                task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer))
+            )
         if decision.node_id is not None or _changes_message(state, decision):
             news.append(decision)
     return news
 
 
-def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+def _decide_port_wait(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
     """Return a wait decision if the task would fit once its predecessor releases a port, or else None."""
     for other in state.list_app_tasks(task.app):
         node_id, spec = other.node_id, state.resolve_spec(other)
@@ -211,11 +226,11 @@ def _await_port(state: State, snapshot: Snapshot, task: Task, wish: PendingTask)
             bound_ports={**snapshot.bound_ports, node_id: snapshot.bound_ports.get(node_id, taken) - spec.bound_ports},
         )
         if place(without, [replace(wish, node_id=node_id)])[0].node_id is not None:
-            return _waiting(task, AwaitsPort(other.id, str(min(taken))))
+            return _make_waiting_placement(task, AwaitsPort(other.id, str(min(taken))))
     return None
 
 
-def _await_device(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+def _decide_device_wait(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
     """Return a wait decision if the task would fit once its predecessor releases its devices, or else None."""
     for other in state.list_app_tasks(task.app):
         node_id, spec = other.node_id or "", state.resolve_spec(other)
@@ -225,14 +240,14 @@ def _await_device(state: State, snapshot: Snapshot, task: Task, wish: PendingTas
             snapshot,
             reserved={**snapshot.reserved, node_id: snapshot.reserved[node_id].without(spec.all_resources)},
             bound_ports={node_id: snapshot.bound_ports.get(node_id, frozenset()) - spec.bound_ports},
-            held_devices=_release_devices(state, snapshot, [other]),
+            held_devices=_predict_held_devices(state, snapshot, [other]),
         )
         if place(replace(without, nodes=(state.nodes[node_id],)), [wish])[0].node_id is not None:
-            return _waiting(task, AwaitsDevice(other.id))
+            return _make_waiting_placement(task, AwaitsDevice(other.id))
     return None
 
 
-def _release_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) -> dict[str, frozenset[str]]:
+def _predict_held_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) -> dict[str, frozenset[str]]:
     """Return `Snapshot.held_devices` as it will be after `tasks` have ended."""
     held = dict(snapshot.held_devices)
     for task in tasks:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from consensus.commands import CancelMove, MoveTask
 from consensus.model.move import Move
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.store.state import State
 from hivemind.orchestrator.nodes import mass_loss
 from hivemind.orchestrator.scheduler.balance import Balancer
@@ -34,7 +34,7 @@ def plan(
     if moves:
         late = [move.task_id for move in moves if wall_s - move.began_at_s >= MOVE_TIMEOUT_S]
         return [CancelMove(task_id) for task_id in late if state.tasks[task_id].wanted]
-    settings = section_of(state.settings, SchedulerSettings)
+    settings = read_settings_section(state.settings, SchedulerSettings)
     if not settings.rebalance or mass_loss.pauses_rescheduling(state):
         return []
     next_move = Balancer(state, settings, node_metrics, cache, wall_s).next_relocation(apps)

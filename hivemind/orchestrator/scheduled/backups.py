@@ -7,13 +7,13 @@ progress.
 
 from __future__ import annotations
 
-from consensus.apply.backup import explain_blocker
+from consensus.apply.backup import explain_backup_blocker
 from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Step
 from consensus.model.schedule import last_due_s, next_due_s
-from consensus.queries.security.owners import explain_stop
+from consensus.queries.security.owners import explain_stopped_delegate
 from consensus.queries.stacks.operations import find_volume_conflict
 from consensus.queries.stacks.stack_deploys import find_open_deploy
 from consensus.queries.volumes.copy_records import find_live_copy
@@ -35,7 +35,7 @@ def retry_at_s(schedule: BackupSchedule) -> float:
     return schedule.last.ended_at_s + min(RETRY_MAX_S, RETRY_FIRST_S * 2.0 ** min(schedule.failures - 1, 10))
 
 
-def due_s(schedule: BackupSchedule) -> float:
+def compute_next_action_s(schedule: BackupSchedule) -> float:
     """Return when the schedule next needs a command, in Unix seconds, or infinity for never."""
     if schedule.running is not None:
         return compute_deadline_s(schedule, schedule.running)
@@ -53,7 +53,7 @@ def compute_deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
     return run.started_at_s + schedule.spec.timeout_s + REPORT_GRACE_S
 
 
-class BackupWatch:
+class BackupPlanner:
     """Plans scheduled backups for one leadership term, caching due times so that idle rounds are cheap."""
 
     def __init__(self) -> None:
@@ -75,12 +75,12 @@ class BackupWatch:
                 schedule = state.backup_schedules[name]
                 before, at_s = known.get(name, (None, 0.0))
                 if before is not schedule:
-                    at_s = due_s(schedule)
+                    at_s = compute_next_action_s(schedule)
                 command: BeginBackup | EndBackup | None = None
                 if schedule.running is not None:
-                    command = _plan_end(state, schedule, schedule.running, wall_s)
+                    command = _plan_failing_lost_backup(state, schedule, schedule.running, wall_s)
                 elif at_s <= wall_s and schedule.spec.volume not in begun:
-                    command = begin = _plan_begin(state, schedule, wall_s)
+                    command = begin = _plan_backup_start(state, schedule, wall_s)
                     if begin is not None and not begin.skip:
                         begun.add(schedule.spec.volume)
                 if command is not None:
@@ -90,7 +90,7 @@ class BackupWatch:
         return commands
 
 
-def explain_loss(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> str:
+def explain_lost_backup_run(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> str:
     """Return why a backup or verification will never report a result, or "" if it still may."""
     node = state.nodes.get(run.node_id)
     if node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT):
@@ -100,21 +100,28 @@ def explain_loss(state: State, schedule: BackupSchedule, run: BackupRun, wall_s:
     return ""
 
 
-def _plan_end(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> EndBackup | None:
-    error = explain_loss(state, schedule, run, wall_s)
+def _plan_failing_lost_backup(
+    state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float
+) -> EndBackup | None:
+    error = explain_lost_backup_run(state, schedule, run, wall_s)
     return EndBackup(name=schedule.name, number=run.number, error=error) if error else None
 
 
-def _plan_begin(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup | None:
+def _plan_backup_start(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup | None:
     spec = schedule.spec
     instant_s = last_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s, wall_s)
-    if stop := explain_stop(state, "backup-schedule", schedule.name, wall_s):
+    if stop := explain_stopped_delegate(state, "backup-schedule", schedule.name, wall_s):
         return None if instant_s is None else BeginBackup(schedule.name, schedule.next_number, instant_s, stop)
     if find_volume_conflict(state, Step.VOLUME_BACKUP, spec.volume) is not None:
         return None
-    if schedule.run_now and not schedule.is_requested and instant_s is None and not _has_started(state, spec.volume):
+    if (
+        schedule.run_now
+        and not schedule.is_requested
+        and instant_s is None
+        and not _is_ready_for_first_backup(state, spec.volume)
+    ):
         return None
-    reason = explain_blocker(state, schedule)
+    reason = explain_backup_blocker(state, schedule)
     if not reason:
         return BeginBackup(name=schedule.name, number=schedule.next_number, scheduled_at_s=instant_s)
     # Skip the backup if its node was removed. Wait if the node is only lost, because it may return.
@@ -123,7 +130,7 @@ def _plan_begin(state: State, schedule: BackupSchedule, wall_s: float) -> BeginB
     return None
 
 
-def _has_started(state: State, name: str) -> bool:
+def _is_ready_for_first_backup(state: State, name: str) -> bool:
     """Return whether the volume's apps have created their data, and a database could be dumped."""
     volume = state.volumes[name]
     copy = find_live_copy(state, name, volume.node_id)

@@ -13,7 +13,7 @@ from consensus.commands import ForgetRuns, RaiseAlert, ReleaseJob, ResolveAlert,
 from consensus.model.job import Job
 from consensus.model.run import JobRunStatus, Run
 from consensus.model.schedule import last_due_s, next_due_s
-from consensus.queries.apps.job_dependencies import explain_hold, is_unreleased
+from consensus.queries.apps.job_dependencies import explain_run_blocker, has_pending_dependencies
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import job_alerts
 
@@ -28,19 +28,19 @@ def plan(state: State, names: Iterable[str], wall_s: float) -> list[Command]:
         if job is None:
             continue
         commands += job_alerts.plan(state, job, wall_s)
-        is_held = bool(explain_hold(state, job))
-        if is_unreleased(job) and not is_held:
+        is_held = bool(explain_run_blocker(state, job))
+        if has_pending_dependencies(job) and not is_held:
             commands.append(ReleaseJob(name))
-        due = None if is_held else _due(job, wall_s)
+        due = None if is_held else _find_due_run_time(job, wall_s)
         if due is not None:
             commands.append(ScheduleRun(name, due, _explain_skip(state, job, due, wall_s)))
-        forgotten = _beyond_history(job, state.list_runs(name))
+        forgotten = _list_runs_to_prune(job, state.list_runs(name))
         if forgotten:
             commands.append(ForgetRuns([run.id for run in forgotten]))
     return commands
 
 
-def _due(job: Job, wall_s: float) -> float | None:
+def _find_due_run_time(job: Job, wall_s: float) -> float | None:
     if job.spec.schedule is None or job.spec.suspended:
         return None
     return last_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s, wall_s)
@@ -54,19 +54,19 @@ def _explain_skip(state: State, job: Job, due_s: float, wall_s: float) -> str:
     return f"it was {late_s:.0f} s late" if late_s > job.spec.starting_deadline_s else ""
 
 
-def _beyond_history(job: Job, runs: list[Run]) -> list[Run]:
+def _list_runs_to_prune(job: Job, runs: list[Run]) -> list[Run]:
     good = [run for run in runs if run.status is JobRunStatus.SUCCEEDED]
     bad = [run for run in runs if run.status.finished and run.status is not JobRunStatus.SUCCEEDED]
     kept = job.spec.history
     return [*good[: max(0, len(good) - kept.succeeded)], *bad[: max(0, len(bad) - kept.failed)]]
 
 
-def wake_s(state: State, job: Job, wall_s: float) -> float:
+def compute_next_check_s(state: State, job: Job, wall_s: float) -> float:
     """Return when the job must next be planned if nothing changes, in Unix seconds, or infinity for never."""
-    if not explain_hold(state, job):
+    if not explain_run_blocker(state, job):
         return due_s(job)
-    alert_at_s = job_alerts.compute_overdue_s(job)
-    return alert_at_s if alert_at_s > wall_s or not job_alerts.is_raised(state, job) else float("inf")
+    alert_at_s = job_alerts.compute_overdue_alert_time_s(job)
+    return alert_at_s if alert_at_s > wall_s or not job_alerts.has_job_alert(state, job) else float("inf")
 
 
 def due_s(job: Job) -> float:

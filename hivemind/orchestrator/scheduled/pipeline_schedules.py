@@ -45,7 +45,7 @@ class PipelineSchedules:
                 if at_s <= wall_s and triggers.schedule is not None:
                     until_s = last_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s, wall_s)
                     due_s = at_s if until_s is None else until_s
-                    if _has_run(state, name, due_s, wall_s):
+                    if _has_run_for_due_time(state, name, due_s, wall_s):
                         self._due[name] = pipeline, next_due_s(triggers.schedule, triggers.time_zone, due_s)
                     else:
                         commands.append(SchedulePipeline(name=name, scheduled_at_s=due_s))
@@ -63,7 +63,7 @@ class PipelineSchedules:
                     self._due[name] = pipeline, at_s
 
 
-def _has_run(state: State, name: str, due_s: float, wall_s: float) -> bool:
+def _has_run_for_due_time(state: State, name: str, due_s: float, wall_s: float) -> bool:
     """Return whether the run for `due_s` has already started, as happens if a wrong clock rewound the schedule."""
     runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, name))
     return any(run.reason == "schedule" and due_s <= run.created_at_s < wall_s - _RECENT_S for run in runs)

@@ -18,8 +18,8 @@ from consensus.model.pipeline import PipelineDeployment
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.quantity import duration_s
 from consensus.queries.apps.deadline import find_first_start_deadline_s
-from consensus.queries.apps.first_start import describe_failed_start, find_proven_at_s
-from consensus.queries.namespaces import map_namespaces
+from consensus.queries.apps.first_start import describe_failed_start, find_monitoring_end_s
+from consensus.queries.namespaces import make_namespace_lookup
 from consensus.queries.stacks.pipeline_queue import TenantRunSlots
 from consensus.queries.stacks.stack_deploys import find_open_deploy
 from consensus.store.names import find_or_make_key
@@ -73,7 +73,7 @@ def plan(state: State, wall_s: float, watch_s: float = 0.0) -> tuple[list[_Decis
                     until_s = _timeout_at_s(state, run) if run.attempt else _give_up_at_s(state, run)
                     due_s = min(due_s, until_s)
                     if wall_s >= until_s:
-                        commands.append(_end(run, reason))
+                        commands.append(_make_end_run_command(run, reason))
     return commands, due_s
 
 
@@ -96,7 +96,7 @@ def _check_timeout(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPi
     deploy = find_open_deploy(state, run.namespace)
     if deploy is not None and deploy.source.run_id == run.id:
         reason += f"; deploy {deploy.number} continues, and `hivemind stack wait {run.namespace}` watches it"
-    return _end(run, reason), _NEVER
+    return _make_end_run_command(run, reason), _NEVER
 
 
 def _timeout_at_s(state: State, run: PipelineRun) -> float:
@@ -150,16 +150,18 @@ def _check_deployment(
     if run.deployed is not None and run.deployed.deployment_id:
         deployment = state.deployments.get(run.deployed.deployment_id)
         if deployment is None:
-            return _end(run, f"deployment {run.deployed.deployment_id} was deleted"), _NEVER
+            return _make_end_run_command(run, f"deployment {run.deployed.deployment_id} was deleted"), _NEVER
         if not deployment.status.finished:
             return None, _NEVER
         if deployment.status is DeploymentStatus.COMPLETED:
-            return _end(run), _NEVER
+            return _make_end_run_command(run), _NEVER
         reason = deployment.message or "no reason is known"
-        return _end(run, f"deploy: deployment {deployment.id} is {deployment.status}: {reason}"), _NEVER
-    app = state.apps.get(find_or_make_key(map_namespaces(state, "apps"), pipeline.namespace, pipeline.app))
+        return _make_end_run_command(
+            run, f"deploy: deployment {deployment.id} is {deployment.status}: {reason}"
+        ), _NEVER
+    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
     if app is None:
-        return _end(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
+        return _make_end_run_command(run, f"deploy: app {pipeline.app!r} was deleted"), _NEVER
     strategy = (pipeline.spec.deployment_config or PipelineDeployment()).strategy
     return _check_first_start(
         state, run, app, find_first_start_deadline_s(state, app, wall_s, strategy), wall_s, watch_s
@@ -170,17 +172,19 @@ def _check_first_start(
     state: State, run: PipelineRun, app: App, deadline_s: float, wall_s: float, watch_s: float
 ) -> tuple[EndPipelineRun | None, float]:
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted]
-    serving = sum(state.serves(state.view_as_endpoint(task)) for task in tasks)
+    serving = sum(state.serves(state.with_service_health(task)) for task in tasks)
     if why := describe_failed_start(state, app):
-        return _end(run, f"deploy: {why}"), _NEVER
+        return _make_end_run_command(run, f"deploy: {why}"), _NEVER
     if serving >= app.spec.replicas:
-        proven_at_s = find_proven_at_s(state, app, wall_s, watch_s)
-        return (_end(run), _NEVER) if wall_s >= proven_at_s else (None, proven_at_s)
+        proven_at_s = find_monitoring_end_s(state, app, wall_s, watch_s)
+        return (_make_end_run_command(run), _NEVER) if wall_s >= proven_at_s else (None, proven_at_s)
     if wall_s < deadline_s:
         return None, deadline_s
     message = next((f": {task.message}" for task in tasks if task.message), "")
-    return _end(run, f"deploy: {serving} of {app.spec.replicas} replicas of app {app.name!r} serve{message}"), _NEVER
+    return _make_end_run_command(
+        run, f"deploy: {serving} of {app.spec.replicas} replicas of app {app.name!r} serve{message}"
+    ), _NEVER
 
 
-def _end(run: PipelineRun, reason: str = "") -> EndPipelineRun:
+def _make_end_run_command(run: PipelineRun, reason: str = "") -> EndPipelineRun:
     return EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason)

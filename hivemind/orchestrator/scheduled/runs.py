@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from consensus.commands import AttemptRun, EndRun, RemoveTasks
 from consensus.model.run import JobRunStatus, Run
-from consensus.queries.nodes.drain import outlasts_drain
+from consensus.queries.nodes.drain import may_finish_during_drain
 from consensus.store.state import State
 
 Command = AttemptRun | EndRun | RemoveTasks
@@ -23,12 +23,14 @@ def plan(state: State, owners: Iterable[str], wall_s: float) -> list[Command]:
 
 
 def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
-    if wall_s >= run.ends_by_s:
+    if wall_s >= run.timeout_at_s:
         return [EndRun(run.id, JobRunStatus.FAILED, f"it timed out after {run.policy.timeout_s:g} s")]
     active = [task for task in state.list_run_tasks(run) if not task.is_ended_attempt]
     # An attempt on a draining node is stopped. When it has ended, the next one starts on another node.
     evicted = [
-        task.id for task in active if task.wanted and state.is_outdated(task) and not outlasts_drain(state, task)
+        task.id
+        for task in active
+        if task.wanted and state.is_outdated(task) and not may_finish_during_drain(state, task)
     ]
     commands: list[Command] = [RemoveTasks(evicted)] if evicted else []
     slots = _slots_to_start(state, run, {task.slot for task in active})
@@ -39,7 +41,7 @@ def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
 
 def _slots_to_start(state: State, run: Run, busy: set[int]) -> list[int]:
     """Return the slots that need a new attempt now. The slots in `busy` already have one."""
-    if run.waits and state.list_blocking_tasks(run):
+    if run.waits and state.list_earlier_unfinished_tasks(run):
         return []
     policy, done = run.policy, set(run.completed)
     count = min(policy.parallelism, policy.completions - len(done)) - len(busy)
@@ -57,7 +59,7 @@ def due_s(state: State, owner: str) -> float:
     instants = [float("inf")]
     for run in state.list_runs(owner):
         if not run.status.finished:
-            instants.append(run.ends_by_s)
+            instants.append(run.timeout_at_s)
             if _slots_to_start(
                 state, run, {task.slot for task in state.list_run_tasks(run) if not task.is_ended_attempt}
             ):

@@ -13,13 +13,13 @@ from consensus.commands import BeginVerification, EndVerification
 from consensus.model.backup import BackupSchedule
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.store.state import State
-from hivemind.orchestrator.scheduled.backups import compute_deadline_s, explain_loss
+from hivemind.orchestrator.scheduled.backups import compute_deadline_s, explain_lost_backup_run
 from runtime.supervision.error_boundary import catch_and_report
 
 _find_due_s = lru_cache(maxsize=4096)(next_due_s)
 
 
-class VerificationWatch:
+class VerificationPlanner:
     """Plans backup verifications for one leadership term.
 
     `due_at_s` is when the next verification starts or times out, in Unix seconds.
@@ -43,7 +43,7 @@ class VerificationWatch:
                 if (at_s := _compute_due_s(schedule)) > wall_s:
                     self.due_at_s = min(self.due_at_s, at_s)
                 if run is not None:
-                    if error := explain_loss(state, schedule, run, wall_s):
+                    if error := explain_lost_backup_run(state, schedule, run, wall_s):
                         commands.append(EndVerification(name, run.number, error))
                 elif at_s <= wall_s and not explain_node_unavailable(state, schedule):
                     instant_s = last_due_s(str(spec.verify_schedule), spec.time_zone, schedule.verified_until_s, wall_s)

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from consensus.model.affinity import Term, parse_affinity
+from consensus.model.affinity import AffinityTerm, parse_affinity
 from consensus.model.app import App
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.node_metrics import Coordinate
@@ -52,27 +52,27 @@ def match_affinity(state: State, text: str, coordinates: Mapping[str, Coordinate
     wanted = [term for term in terms if not term.negated]
     related: Counter[str] = Counter()
     for term in wanted:
-        related.update(_tasks_by_node(state, term))
+        related.update(_count_matching_tasks_by_node(state, term))
     return AffinityMatch(
-        met=_shares(state, wanted),
-        violated=_shares(state, [term for term in terms if term.negated]),
-        nearness=_nearness(sorted(state.nodes), related, coordinates),
+        met=_compute_match_fractions(state, wanted),
+        violated=_compute_match_fractions(state, [term for term in terms if term.negated]),
+        nearness=_compute_nearness_by_node(sorted(state.nodes), related, coordinates),
     )
 
 
-def _shares(state: State, terms: Sequence[Term]) -> dict[str, float]:
+def _compute_match_fractions(state: State, terms: Sequence[AffinityTerm]) -> dict[str, float]:
     """Return, by node id, the share of `terms` whose apps have replicas on that node."""
     matches: Counter[str] = Counter()
     for term in terms:
-        matches.update(set(_tasks_by_node(state, term)))
+        matches.update(set(_count_matching_tasks_by_node(state, term)))
     return {node_id: count / len(terms) for node_id, count in matches.items()}
 
 
-def _tasks_by_node(state: State, term: Term) -> Counter[str]:
+def _count_matching_tasks_by_node(state: State, term: AffinityTerm) -> Counter[str]:
     """Count the replicas of the apps that `term` matches, by node."""
     counts: Counter[str] = Counter()
     for app in state.apps.values():
-        if _labels(app).get(term.key) in term.values:
+        if _get_affinity_labels(app).get(term.key) in term.values:
             tasks = (state.tasks[task_id] for task_id in state.task_ids_by_app.get(app.name, ()))
             counts.update(
                 task.node_id
@@ -82,11 +82,11 @@ def _tasks_by_node(state: State, term: Term) -> Counter[str]:
     return counts
 
 
-def _labels(app: App) -> dict[str, str]:
+def _get_affinity_labels(app: App) -> dict[str, str]:
     return {**app.spec.labels, "app": app.name, "service": app.service_name}
 
 
-def _nearness(
+def _compute_nearness_by_node(
     node_ids: Sequence[str], related: Counter[str], coordinates: Mapping[str, Coordinate]
 ) -> dict[str, float]:
     """Return the nearness by node id. Nodes without a network coordinate get the average of the others."""

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
-from consensus.model.affinity import affinity_labels, parse_affinity
+from consensus.model.affinity import make_affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.scheduling import SchedulerSettings
@@ -30,11 +30,11 @@ from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
-from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, Candidate, ReservedCache, millis
-from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
-from hivemind.orchestrator.scheduler.filters import static_filters
+from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, CandidateNode, ReservedCache, to_millicores
+from hivemind.orchestrator.scheduler.demand import Demand, find_network_restriction, taken_ports
+from hivemind.orchestrator.scheduler.filters import make_static_filters
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.score import Scoring
+from hivemind.orchestrator.scheduler.score import NodeScorer
 
 RETRY_AFTER_S = 600.0
 """How long an app is excluded from rebalancing after one of its moves has failed."""
@@ -52,7 +52,7 @@ class Relocation(Struct, frozen=True):
     reason: str
 
 
-class _Spread(Struct, frozen=True):
+class _ReplicaSpread(Struct, frozen=True):
     """The replica counts of one app per node id and per zone. A zone is a value of the node label `label`."""
 
     label: str
@@ -79,22 +79,22 @@ class Balancer:
         self._wall_s = wall_s
         cache.keep_only(state)
         nodes = [node for _, node in sorted(state.nodes.items()) if node.schedulable]
-        self._scoring = Scoring(settings, [node.id for node in nodes])
-        cost = self._scoring.base_cost()
+        self._scoring = NodeScorer(settings, [node.id for node in nodes])
+        cost = self._scoring.make_base_cost_function()
         busy = node_metrics.busy
         self._candidates = {
-            node.id: Candidate(node, cache.of(state, node.id), settings, busy=busy.get(node.id, 0.0), cost=cost)
+            node.id: CandidateNode(node, cache.of(state, node.id), settings, busy=busy.get(node.id, 0.0), cost=cost)
             for node in nodes
         }
-        settled = (candidate for candidate in self._candidates.values() if self._is_settled(candidate.node))
+        settled = (candidate for candidate in self._candidates.values() if self._is_node_stable(candidate.node))
         self._settled = sorted(settled, key=lambda candidate: candidate.rank)
         self._taken_ports = taken_ports(state)
         self._coordinates = node_metrics.coordinates
-        self._fitting: dict[Demand, list[Candidate]] = {}
+        self._fitting: dict[Demand, list[CandidateNode]] = {}
         self._movable: dict[str, bool] = {}
         self._affinities: dict[str, tuple[AffinityMatch, Mapping[str, float]]] = {}
 
-    def _is_settled(self, node: Node) -> bool:
+    def _is_node_stable(self, node: Node) -> bool:
         return self._wall_s - node.status_since_s >= self._settings.rebalance_settle_s
 
     def next_relocation(self, apps: Iterable[str]) -> Relocation | None:
@@ -106,7 +106,7 @@ class Balancer:
             return None
         # A node whose daemon is down may still forward requests to the replicas that it last knew about.
         away = (node for node in self._state.nodes.values() if node.status in _DAEMON_DOWN_STATUSES)
-        if any(node.status is NodeStatus.RESTARTING or not self._is_settled(node) for node in away):
+        if any(node.status is NodeStatus.RESTARTING or not self._is_node_stable(node) for node in away):
             return None
         for name in sorted(apps):
             relocation = self._find_spreading_move(name)
@@ -120,14 +120,14 @@ class Balancer:
         app = self._state.apps.get(name)
         if app is None or not self._may_move(app):
             return None
-        spread = self._spread_of(app)
-        _, costs = self._affinity(app)
-        best: tuple[tuple[int, int, int, float], Candidate, Candidate] | None = None
-        for source in self._fullest_of_each_zone(spread):
-            for target in self._best_of_each_zone(app, spread):
+        spread = self._count_replica_spread(app)
+        _, costs = self._get_affinity_costs(app)
+        best: tuple[tuple[int, int, int, float], CandidateNode, CandidateNode] | None = None
+        for source in self._find_fullest_node_per_zone(spread):
+            for target in self._find_best_target_per_zone(app, spread):
                 gain = self._spread_gain(spread, source, target)
                 if gain > (0, 0):
-                    rank = (*gain, -spread.by_node[target.node.id], -_cost(target, costs))
+                    rank = (*gain, -spread.by_node[target.node.id], -_compute_node_cost(target, costs))
                     if best is None or rank > best[0]:
                         best = rank, source, target
         if best is None:
@@ -137,7 +137,7 @@ class Balancer:
         reason = f"moved to spread the app: {before} replicas were on {source.node.id}, {after} on {target.node.id}"
         return Relocation(self._newest_task(app, source.node.id), target.node.id, reason)
 
-    def _spread_gain(self, spread: _Spread, source: Candidate, target: Candidate) -> tuple[int, int]:
+    def _spread_gain(self, spread: _ReplicaSpread, source: CandidateNode, target: CandidateNode) -> tuple[int, int]:
         """Return how many more replicas the source has than the target, as (zone difference, node difference).
 
         Return (0, 0) if a move would not improve the spread.
@@ -153,8 +153,8 @@ class Balancer:
         nodes = spread.by_node[source.node.id] - spread.by_node[target.node.id]
         return (0, nodes) if nodes >= 2 else (0, 0)
 
-    def _fullest_of_each_zone(self, spread: _Spread) -> list[Candidate]:
-        fullest: dict[str, Candidate] = {}
+    def _find_fullest_node_per_zone(self, spread: _ReplicaSpread) -> list[CandidateNode]:
+        fullest: dict[str, CandidateNode] = {}
         for node_id in sorted(spread.by_node):
             candidate = self._candidates.get(node_id)
             if candidate is None:
@@ -165,9 +165,9 @@ class Balancer:
                 fullest[zone] = candidate
         return list(fullest.values())
 
-    def _best_of_each_zone(self, app: App, spread: _Spread) -> list[Candidate]:
-        best: dict[str, Candidate] = {}
-        for candidate in self._targets(app):
+    def _find_best_target_per_zone(self, app: App, spread: _ReplicaSpread) -> list[CandidateNode]:
+        best: dict[str, CandidateNode] = {}
+        for candidate in self._list_target_nodes(app):
             known = best.get(zone := self._zone(candidate, spread.label))
             if known is None or spread.by_node[candidate.node.id] < spread.by_node[known.node.id]:
                 # Remove the entry first, so that zones stay in the order of their target nodes: placement breaks ties
@@ -189,7 +189,7 @@ class Balancer:
                 return best[2]
         return None
 
-    def _relocations_from(self, source: Candidate) -> Iterator[tuple[float, str, Relocation]]:
+    def _relocations_from(self, source: CandidateNode) -> Iterator[tuple[float, str, Relocation]]:
         """Yield at most one possible move per app away from the node `source`.
 
         Each item is a tuple: the reserved fraction of the fuller of the two nodes after the move, the task id, and the
@@ -200,10 +200,10 @@ class Balancer:
             app = self._state.apps.get(name)
             if app is None or not self._may_move(app):
                 continue
-            spread = self._spread_of(app)
+            spread = self._count_replica_spread(app)
             if not spread.by_node[source.node.id]:
                 continue
-            target = self._emptier_target(app, spread, source)
+            target = self._find_emptier_target(app, spread, source)
             if target is None:
                 continue
             after = _reserved_fraction_with(target, app, 1)
@@ -218,25 +218,26 @@ class Balancer:
                     Relocation(task, target.node.id, reason),
                 )
 
-    def _emptier_target(self, app: App, spread: _Spread, source: Candidate) -> Candidate | None:
+    def _find_emptier_target(self, app: App, spread: _ReplicaSpread, source: CandidateNode) -> CandidateNode | None:
         """Return the node on which a replica from `source` would be placed now.
 
         Return None unless that node is emptier than `source` by more than the rebalance threshold.
         """
-        affinity, costs = self._affinity(app)
+        affinity, costs = self._get_affinity_costs(app)
         target = next(
-            (candidate for candidate in self._targets(app) if self._keeps_spread(spread, source, candidate)), None
+            (candidate for candidate in self._list_target_nodes(app) if self._keeps_spread(spread, source, candidate)),
+            None,
         )
         if target is None or source.booked - target.booked <= self._settings.rebalance_threshold:
             return None
         resources = app.spec.all_resources
-        without = source.without(millis(resources.cpu), resources.memory_bytes)
-        if _cost(target, costs) >= _cost(without, costs):
+        without = source.without(to_millicores(resources.cpu), resources.memory_bytes)
+        if _compute_node_cost(target, costs) >= _compute_node_cost(without, costs):
             return None
         worse = affinity.value(target.node.id) < affinity.value(source.node.id)
         return None if worse else target
 
-    def _affinity(self, app: App) -> tuple[AffinityMatch, Mapping[str, float]]:
+    def _get_affinity_costs(self, app: App) -> tuple[AffinityMatch, Mapping[str, float]]:
         text = app.spec.service_affinity or ""
         known = self._affinities.get(text)
         if known is None:
@@ -244,7 +245,7 @@ class Balancer:
             known = self._affinities[text] = affinity, self._scoring.affinity_costs(affinity)
         return known
 
-    def _keeps_spread(self, spread: _Spread, source: Candidate, target: Candidate) -> bool:
+    def _keeps_spread(self, spread: _ReplicaSpread, source: CandidateNode, target: CandidateNode) -> bool:
         here, there = self._zone(source, spread.label), self._zone(target, spread.label)
         if here != there and spread.by_zone[here] <= spread.by_zone[there]:
             return False
@@ -292,32 +293,32 @@ class Balancer:
         ids = self._state.task_ids_by_app.get(app.name, _NONE)
         return [task for task in map(self._state.tasks.__getitem__, ids) if task.wanted]
 
-    def _targets(self, app: App) -> list[Candidate]:
+    def _list_target_nodes(self, app: App) -> list[CandidateNode]:
         """Return the nodes that can run one more replica of `app`, best first, ignoring the app's spread."""
         demand = Demand.of(
             self._state.apply_defaults(app.spec),
             self._list_local_volumes(app),
             architecture=app.architectures.get(app.revision, ""),
             taken_ports=self._taken_ports,
-            tenant=self._state.find_node_tenant(app.spec.namespace),
-            guard=find_guard(self._state, app.name, app.spec),
+            tenant=self._state.find_required_tenant_label(app.spec.namespace),
+            guard=find_network_restriction(self._state, app.name, app.spec),
             restricted=needs_isolation(self._state, app.name, app.spec),
             confined=app.confined,
         )
         targets = self._fitting.get(demand)
         if targets is None:
-            targets = self._fitting[demand] = list(self._fits(demand))
-            _, costs = self._affinity(app)
+            targets = self._fitting[demand] = list(self._list_fitting_nodes(demand))
+            _, costs = self._get_affinity_costs(app)
             if costs:
-                targets.sort(key=lambda candidate: (_cost(candidate, costs), candidate.rank))
+                targets.sort(key=lambda candidate: (_compute_node_cost(candidate, costs), candidate.rank))
         return targets
 
-    def _fits(self, demand: Demand) -> Iterator[Candidate]:
+    def _list_fitting_nodes(self, demand: Demand) -> Iterator[CandidateNode]:
         try:
-            filters = static_filters(demand, parse_affinity(demand.node_affinity))
+            filters = make_static_filters(demand, parse_affinity(demand.node_affinity))
         except ValueError:
             return
-        cpu_millis = millis(demand.cpu)
+        cpu_millis = to_millicores(demand.cpu)
         for candidate in self._settled:
             if has_untolerated_taint(candidate.node.taints, demand.tolerations, ("PreferNoSchedule",)):
                 continue
@@ -327,7 +328,7 @@ class Balancer:
             if roomy and all(rule.check(candidate) for rule in filters):
                 yield candidate
 
-    def _spread_of(self, app: App) -> _Spread:
+    def _count_replica_spread(self, app: App) -> _ReplicaSpread:
         label = app.spec.spread or ""
         by_node = Counter(task.node_id for task in self._wanted(app) if task.node_id is not None)
         by_zone: Counter[str] = Counter()
@@ -335,9 +336,9 @@ class Balancer:
             node = self._state.nodes.get(node_id)
             if node is not None:
                 by_zone[_zone_of(node, label)] += count
-        return _Spread(label, by_node, by_zone)
+        return _ReplicaSpread(label, by_node, by_zone)
 
-    def _zone(self, candidate: Candidate, label: str) -> str:
+    def _zone(self, candidate: CandidateNode, label: str) -> str:
         return _zone_of(candidate.node, label)
 
     def _newest_task(self, app: App, node_id: str) -> Task:
@@ -345,19 +346,19 @@ class Balancer:
         return max(tasks, key=lambda task: (task.created_at_s, task.id))
 
 
-def _cost(candidate: Candidate, affinity_costs: Mapping[str, float]) -> float:
+def _compute_node_cost(candidate: CandidateNode, affinity_costs: Mapping[str, float]) -> float:
     """Return the node's cost (its negated score), computed the same way as for placement."""
     return candidate.rank[0] + affinity_costs.get(candidate.node.id, 0.0)
 
 
 def _zone_of(node: Node, label: str) -> str:
-    return affinity_labels(node).get(label, "") if label else ""
+    return make_affinity_labels(node).get(label, "") if label else ""
 
 
-def _reserved_fraction_with(candidate: Candidate, app: App, replicas: int) -> float:
+def _reserved_fraction_with(candidate: CandidateNode, app: App, replicas: int) -> float:
     """Return the node's reserved fraction after adding `replicas` replicas of `app` (removing, if negative)."""
     resources = app.spec.all_resources
-    nominal = candidate.nominal_millis + replicas * (millis(resources.cpu) or NOMINAL_MILLIS)
+    nominal = candidate.nominal_millis + replicas * (to_millicores(resources.cpu) or NOMINAL_MILLIS)
     cpu = nominal / candidate.cpu_millis_max if candidate.cpu_millis_max else 0.0
     memory = candidate.memory_bytes + replicas * resources.memory_bytes
     return max(cpu, memory / candidate.memory_bytes_max if candidate.memory_bytes_max else 0.0)

@@ -29,7 +29,7 @@ node full of such tasks would look empty.
 """
 
 
-class Reserved(Struct, frozen=True):
+class ReservedResources(Struct, frozen=True):
     """The sum of the requests of all tasks on one node. CPU is in thousandths of a core, so that sums are exact.
 
     `nominal_millis` is the same as `cpu_millis`, but counts NOMINAL_MILLIS for each task without a CPU request.
@@ -40,10 +40,10 @@ class Reserved(Struct, frozen=True):
     tasks: int = 0
     nominal_millis: int = 0
 
-    def without(self, resources: Resources) -> Reserved:
+    def without(self, resources: Resources) -> ReservedResources:
         """Return these totals minus one task that requests `resources`."""
-        own_millis = millis(resources.cpu)
-        return Reserved(
+        own_millis = to_millicores(resources.cpu)
+        return ReservedResources(
             self.cpu_millis - own_millis,
             self.memory_bytes - resources.memory_bytes,
             self.tasks - 1,
@@ -56,7 +56,7 @@ class _NodeRequestTotals:
 
     def __init__(self) -> None:
         self.task_ids = _NONE
-        self.reserved = Reserved()
+        self.reserved = ReservedResources()
         self._requests: dict[str, tuple[int, int]] = {}
         """The requests by task id, as (CPU in millicores, memory in bytes)."""
         self._unread: set[str] = set()
@@ -75,12 +75,15 @@ class _NodeRequestTotals:
                     memory_bytes += sign * request[1]
             if new is not None:
                 self._requests[task_id] = new
-        self.task_ids, self.reserved = task_ids, Reserved(cpu_millis, memory_bytes, len(task_ids), nominal_millis)
+        self.task_ids, self.reserved = (
+            task_ids,
+            ReservedResources(cpu_millis, memory_bytes, len(task_ids), nominal_millis),
+        )
 
     def _read(self, state: State, task_id: str) -> tuple[int, int]:
         try:
             resources = state.resolve_spec(state.tasks[task_id]).all_resources
-            return millis(resources.cpu), resources.memory_bytes
+            return to_millicores(resources.cpu), resources.memory_bytes
         except Exception as error:
             # Count a task whose requests cannot be read as requesting nothing. Otherwise it would block the placement
             # of all other tasks.
@@ -100,7 +103,7 @@ class ReservedCache:
         self._known: dict[str, _NodeRequestTotals] = {}
         self._tenants: object = None
 
-    def of(self, state: State, node_id: str) -> Reserved:
+    def of(self, state: State, node_id: str) -> ReservedResources:
         if state.tenants is not self._tenants:
             self._known, self._tenants = {}, state.tenants
         task_ids = state.task_ids_by_node.get(node_id, _NONE)
@@ -112,7 +115,7 @@ class ReservedCache:
             self._known[node_id] = known
         return known.reserved
 
-    def uncounted(self, state: State) -> int:
+    def count_uncached_tasks(self, state: State) -> int:
         """Return how many tasks the next scheduling pass has to count because the cache does not cover them."""
         known = self._known if state.tenants is self._tenants else {}
         return sum(
@@ -126,16 +129,16 @@ class ReservedCache:
             self._known = {node_id: known for node_id, known in self._known.items() if node_id in state.nodes}
 
 
-def millis(cpu: float) -> int:
+def to_millicores(cpu: float) -> int:
     """Convert CPU cores to millicores (thousandths of a core)."""
     return round(cpu * 1000)
 
 
-def _no_cost(candidate: Candidate) -> float:
+def _no_cost(candidate: CandidateNode) -> float:
     return 0.0
 
 
-class Candidate:
+class CandidateNode:
     """A node being considered for a batch of tasks, with its capacity and the resources reserved so far.
 
     Attributes:
@@ -165,11 +168,11 @@ class Candidate:
     def __init__(
         self,
         node: Node,
-        reserved: Reserved,
+        reserved: ReservedResources,
         settings: SchedulerSettings,
         *,
         busy: float = 0.0,
-        cost: Callable[[Candidate], float] = _no_cost,
+        cost: Callable[[CandidateNode], float] = _no_cost,
         bound_ports: frozenset[HostPort] = _NO_PORTS,
         held_devices: frozenset[str] = frozenset(),
     ) -> None:
@@ -194,7 +197,7 @@ class Candidate:
         self.tasks += 1
         self._update_rank()
 
-    def without(self, cpu_millis: int, memory_bytes: int) -> Candidate:
+    def without(self, cpu_millis: int, memory_bytes: int) -> CandidateNode:
         """Return a copy of this candidate minus one task with the given requests."""
         fewer = copy(self)
         fewer.cpu_millis -= cpu_millis

@@ -18,13 +18,13 @@ from consensus.model.engine_support import process_lacks
 from consensus.model.namespace import short
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
-from consensus.queries.network.isolation_needs import name_bypass, name_required_guard
+from consensus.queries.network.isolation_needs import describe_isolation_bypass, describe_required_isolation
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store.state import State
 
 
-class Guard(Struct, frozen=True):
+class NetworkRestriction(Struct, frozen=True):
     """A network restriction on a task, which keeps it off nodes that lack the overlay network to enforce it.
 
     Attributes:
@@ -39,17 +39,17 @@ class Guard(Struct, frozen=True):
     bypass: str = ""
 
 
-def find_guard(state: State, owner: str, spec: AppSpec) -> Guard | None:
+def find_network_restriction(state: State, owner: str, spec: AppSpec) -> NetworkRestriction | None:
     """Return the network restriction that limits where the tasks of `owner` with `spec` may run, if any.
 
     The result is used as `Demand.guard`.
     """
-    name = name_required_guard(state, owner, spec)
+    name = describe_required_isolation(state, owner, spec)
     namespace = spec.namespace if state.feature_level >= GUARDED_PLACEMENT else ""
-    return Guard(name, namespace, name_bypass(state, spec)) if name else None
+    return NetworkRestriction(name, namespace, describe_isolation_bypass(state, spec)) if name else None
 
 
-class PoolNeed(Struct, frozen=True):
+class StoragePoolRequirement(Struct, frozen=True):
     """The requirement that a new volume be created in a storage pool.
 
     `problems` lists the nodes that cannot provide a pool, as (node id, reason).
@@ -59,7 +59,9 @@ class PoolNeed(Struct, frozen=True):
     problems: tuple[tuple[str, str], ...]
 
 
-def find_pool_need(state: State, volumes: Collection[str], coming: Collection[str] = ()) -> PoolNeed | None:
+def find_pool_requirement(
+    state: State, volumes: Collection[str], coming: Collection[str] = ()
+) -> StoragePoolRequirement | None:
     """Return the storage pool requirement (`Demand.pool`) of a task that mounts `volumes`, if any.
 
     `coming` lists the task's volumes that do not exist yet and will be created in a pool. A node that already has the
@@ -79,7 +81,7 @@ def find_pool_need(state: State, volumes: Collection[str], coming: Collection[st
             if not can_have_pool(state, node_id) and find_live_copy(state, name, node_id) is None
         )
         if problems:
-            return PoolNeed(short(name), problems)
+            return StoragePoolRequirement(short(name), problems)
     return None
 
 
@@ -103,7 +105,7 @@ class Demand(Struct, frozen=True):
         devices: the GPUs and CDI devices that its containers request.
         process_lacks: the task's settings that the process engine (which runs plain processes instead of containers)
             does not support.
-        tenant: the tenant that the node must belong to, from `State.find_node_tenant`.
+        tenant: the tenant that the node must belong to, from `State.find_required_tenant_label`.
         guard: the network restriction that a node without the overlay network would not enforce; None if the task may
             run on such a node.
         restricted: whether networks, its tenant or a policy restrict the task's traffic, so that broken firewall rules
@@ -130,11 +132,11 @@ class Demand(Struct, frozen=True):
     bound_ports: frozenset[HostPort] = frozenset()
     process_lacks: tuple[str, ...] = ()
     tenant: str | None = None
-    guard: Guard | None = None
+    guard: NetworkRestriction | None = None
     restricted: bool = False
     confined_to: str = ""
     devices: tuple[DeviceNeed, ...] = ()
-    pool: PoolNeed | None = None
+    pool: StoragePoolRequirement | None = None
 
     def assume_unchecked_paths(self) -> Demand:
         """Return a copy that assumes a host path exists on nodes that have not checked for it yet.
@@ -154,7 +156,7 @@ class Demand(Struct, frozen=True):
         architecture: str = "",
         taken_ports: frozenset[HostPort] = frozenset(),
         tenant: str | None = None,
-        guard: Guard | None = None,
+        guard: NetworkRestriction | None = None,
         restricted: bool = False,
         confined: bool = False,
     ) -> Demand:
@@ -176,7 +178,7 @@ class Demand(Struct, frozen=True):
             service_affinity=spec.service_affinity or "",
             spread=spec.spread or "",
             tolerations=tuple(spec.tolerations),
-            architectures=(architecture,) if architecture else _architectures(spec),
+            architectures=(architecture,) if architecture else _find_common_architectures(spec),
             host_paths=spec.host_paths,
             host_ports=spec.host_ports & taken_ports if taken_ports else taken_ports,
             bound_ports=spec.bound_ports,
@@ -189,7 +191,7 @@ class Demand(Struct, frozen=True):
         )
 
 
-def _architectures(spec: AppSpec) -> tuple[str, ...]:
+def _find_common_architectures(spec: AppSpec) -> tuple[str, ...]:
     """Return the main image's architectures that the side containers' images also support.
 
     If there are none, return all of the main image's architectures; the node then reports the mismatch.

@@ -8,22 +8,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from consensus.model.affinity import Term, affinity_labels
-from consensus.model.devices import DeviceNeed, choose_devices, describe_needs
+from consensus.model.affinity import AffinityTerm, make_affinity_labels
+from consensus.model.devices import DeviceNeed, choose_devices, describe_device_needs
 from consensus.model.engine_support import PROCESS
-from consensus.model.host_access import TRUST_LABEL, is_open_to_roles
+from consensus.model.host_access import TRUST_LABEL, accepts_namespace_users
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, format_node_ids
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from consensus.model.workload import Toleration, has_untolerated_taint
-from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
-from hivemind.orchestrator.scheduler.capacity import Candidate, millis
-from hivemind.orchestrator.scheduler.demand import Demand, Guard, PoolNeed
+from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, allows_unisolated_workloads
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, to_millicores
+from hivemind.orchestrator.scheduler.demand import Demand, NetworkRestriction, StoragePoolRequirement
 
 _BLOCKING_TAINT_EFFECTS = ("NoSchedule", "NoExecute")
 
 
 class Filter(Protocol):
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         """Return whether the node passes this filter."""
         ...
 
@@ -38,7 +38,7 @@ class Filter(Protocol):
 class IsReady:
     """Rejects nodes that are restarting, lost or still joining."""
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return candidate.node.status is NodeStatus.READY
 
     def explain(self, count: int) -> str:
@@ -46,7 +46,7 @@ class IsReady:
 
 
 class NotDraining:
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return not candidate.node.draining
 
     def explain(self, count: int) -> str:
@@ -54,7 +54,7 @@ class NotDraining:
 
 
 class NotInMaintenance:
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return not candidate.node.maintenance
 
     def explain(self, count: int) -> str:
@@ -67,7 +67,7 @@ class HasNoBlockingCondition:
     def __init__(self, kind: ConditionKind) -> None:
         self._kind = kind
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return not candidate.node.conditions or candidate.node.condition(self._kind) is None
 
     def explain(self, count: int) -> str:
@@ -80,7 +80,7 @@ class Untainted:
     def __init__(self, tolerations: Sequence[Toleration] = ()) -> None:
         self._tolerations = tolerations
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return not candidate.node.taints or not has_untolerated_taint(
             candidate.node.taints, self._tolerations, _BLOCKING_TAINT_EFFECTS
         )
@@ -89,13 +89,13 @@ class Untainted:
         return f"{count} tainted"
 
 
-class BelongsTo:
+class MatchesTenant:
     """Rejects nodes dedicated to other tenants, and all shared nodes if the task's tenant has dedicated nodes."""
 
     def __init__(self, tenant: str) -> None:
         self._tenant = tenant
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return candidate.node.belongs_to(self._tenant)
 
     def explain(self, count: int) -> str:
@@ -105,13 +105,13 @@ class BelongsTo:
 class EnforcesNetworkGuard:
     """Rejects nodes without the overlay network, which could not enforce the task's network restrictions."""
 
-    def __init__(self, guard: Guard) -> None:
+    def __init__(self, guard: NetworkRestriction) -> None:
         self._guard = guard
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         node, namespace = candidate.node, self._guard.namespace
         is_enforced = node.filters_packets and not self._guard.bypass
-        return is_enforced or (bool(namespace) and accepts_unguarded(node, namespace))
+        return is_enforced or (bool(namespace) and allows_unisolated_workloads(node, namespace))
 
     def explain(self, count: int) -> str:
         if self._guard.bypass:
@@ -127,12 +127,12 @@ class EnforcesNetworkGuard:
 
 
 class MatchesAffinity:
-    def __init__(self, terms: Sequence[Term], text: str) -> None:
+    def __init__(self, terms: Sequence[AffinityTerm], text: str) -> None:
         self._terms = terms
         self._text = text
 
-    def check(self, candidate: Candidate) -> bool:
-        labels = affinity_labels(candidate.node)
+    def check(self, candidate: CandidateNode) -> bool:
+        labels = make_affinity_labels(candidate.node)
         return all(term.holds(labels) for term in self._terms)
 
     def explain(self, count: int) -> str:
@@ -148,50 +148,50 @@ class UnreadableAffinity:
     def __init__(self, problem: str) -> None:
         self._problem = problem
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return False
 
     def explain(self, count: int) -> str:
         return f"{count} not matching: {self._problem}"
 
 
-class LargeEnough:
+class FitsResourceLimits:
     """Rejects nodes with less total CPU or memory than the task's limits: the app is sized for larger nodes."""
 
     def __init__(self, cpu_limit: float, memory_limit_bytes: int) -> None:
         self._cpu_limit = cpu_limit
         self._memory_limit_bytes = memory_limit_bytes
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         facts = candidate.node.facts
         return self._cpu_limit <= facts.cpu_cores and self._memory_limit_bytes <= facts.memory_bytes
 
     def explain(self, count: int) -> str:
         limits = [f"{self._cpu_limit:g} cores"] if self._cpu_limit else []
-        limits += [size_text(self._memory_limit_bytes)] if self._memory_limit_bytes else []
+        limits += [format_size(self._memory_limit_bytes)] if self._memory_limit_bytes else []
         return f"{count} smaller than the limit of {' and '.join(limits)}"
 
 
-class RunsImage:
+class SupportsImageArchitecture:
     """Rejects nodes that run none of the architectures that the image is built for."""
 
     def __init__(self, architectures: Sequence[str]) -> None:
         self._architectures = architectures
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return any(candidate.node.facts.runs(architecture) for architecture in self._architectures)
 
     def explain(self, count: int) -> str:
         return f"{count} of another architecture than the image's ({', '.join(self._architectures)})"
 
 
-class HasHostPorts:
+class PublishedPortsAreFree:
     """Rejects nodes where another program occupies one of `ports`, which the task publishes."""
 
     def __init__(self, ports: frozenset[HostPort]) -> None:
         self._ports = ports
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return not candidate.node.taken_ports or not self._ports.intersection(candidate.node.taken_ports)
 
     def explain(self, count: int) -> str:
@@ -199,13 +199,13 @@ class HasHostPorts:
         return f"{count} where another program has host port {ports}"
 
 
-class HasFreePorts:
+class HostNetworkPortsAreFree:
     """Rejects nodes where another replica that uses host networking has bound one of `ports`."""
 
     def __init__(self, ports: frozenset[HostPort]) -> None:
         self._ports = ports
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return self._ports.isdisjoint(candidate.bound_ports)
 
     def explain(self, count: int) -> str:
@@ -218,21 +218,21 @@ class HasDevices:
     def __init__(self, needs: Sequence[DeviceNeed]) -> None:
         self._needs = needs
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return choose_devices(self._needs, candidate.node.devices, frozenset()) is not None
 
     def explain(self, count: int) -> str:
-        return f"{count} without {describe_needs(self._needs)} (`hivemind help gpus`)"
+        return f"{count} without {describe_device_needs(self._needs)} (`hivemind help gpus`)"
 
 
 class HasFreeDevices(HasDevices):
     """Rejects nodes where the requested devices are allocated to other replicas."""
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return choose_devices(self._needs, candidate.node.devices, candidate.held_devices) is not None
 
     def explain(self, count: int) -> str:
-        return f"{count} where other replicas have the devices (need {describe_needs(self._needs)})"
+        return f"{count} where other replicas have the devices (need {describe_device_needs(self._needs)})"
 
 
 class EngineSupportsSettings:
@@ -244,7 +244,7 @@ class EngineSupportsSettings:
     def __init__(self, lacking: Sequence[str]) -> None:
         self._lacking = lacking
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return candidate.node.facts.engine != PROCESS
 
     def explain(self, count: int) -> str:
@@ -257,14 +257,14 @@ class TrustsNamespace:
     def __init__(self, namespace: str) -> None:
         self._namespace = namespace
 
-    def check(self, candidate: Candidate) -> bool:
-        return is_open_to_roles(candidate.node, self._namespace)
+    def check(self, candidate: CandidateNode) -> bool:
+        return accepts_namespace_users(candidate.node, self._namespace)
 
     def explain(self, count: int) -> str:
         return f"{count} with the process engine and without {self._namespace} in the label {TRUST_LABEL}"
 
 
-class HasVolumes:
+class HasVolumeData:
     """Rejects nodes that do not have the data of the task's local volumes.
 
     `pinned` maps each volume to the nodes that have its data.
@@ -273,7 +273,7 @@ class HasVolumes:
     def __init__(self, pinned: dict[str, frozenset[str]]) -> None:
         self._pinned = pinned
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return all(candidate.node.id in nodes for nodes in self._pinned.values())
 
     def explain(self, count: int) -> str:
@@ -281,14 +281,14 @@ class HasVolumes:
         return f"{count} without the data of volume {places}"
 
 
-class HasPool:
+class HasStoragePool:
     """Rejects nodes that cannot provide the storage pool that a new volume requires."""
 
-    def __init__(self, need: PoolNeed) -> None:
+    def __init__(self, need: StoragePoolRequirement) -> None:
         self._volume = need.volume
         self._problems = dict(need.problems)
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return candidate.node.id not in self._problems
 
     def explain(self, count: int) -> str:
@@ -300,7 +300,7 @@ class HasPool:
         return f"{format_node_ids([each for each in node_ids if self._problems[each] == problem])}: {problem}"
 
 
-class HasPaths:
+class HasHostPaths:
     """Rejects nodes that lack a host path that the task mounts.
 
     Args:
@@ -313,10 +313,10 @@ class HasPaths:
         self._paths = paths
         self._of_volumes = of_volumes
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         node = candidate.node
-        return all(node.has_path(path, unless_known=False) for path in self._paths) and all(
-            node.has_path(path, unless_known=True) for path in self._of_volumes
+        return all(node.has_host_path(path, unless_known=False) for path in self._paths) and all(
+            node.has_host_path(path, unless_known=True) for path in self._of_volumes
         )
 
     def explain(self, count: int) -> str:
@@ -329,7 +329,7 @@ class VolumeNameConflict:
     def __init__(self, volume: str) -> None:
         self._volume = volume
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return False
 
     def explain(self, count: int) -> str:
@@ -339,54 +339,54 @@ class VolumeNameConflict:
 class HasCpu:
     def __init__(self, cpu: float) -> None:
         self._cpu = cpu
-        self._millis = millis(cpu)
+        self._millis = to_millicores(cpu)
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return candidate.cpu_millis + self._millis <= candidate.cpu_millis_max or not self._millis
 
     def explain(self, count: int) -> str:
-        return f"{count} {_lack(count)} cpu (need {self._cpu:g} cores)"
+        return f"{count} {_conjugate_lack(count)} cpu (need {self._cpu:g} cores)"
 
 
 class HasMemory:
     def __init__(self, memory_bytes: int) -> None:
         self._bytes = memory_bytes
 
-    def check(self, candidate: Candidate) -> bool:
+    def check(self, candidate: CandidateNode) -> bool:
         return candidate.memory_bytes + self._bytes <= candidate.memory_bytes_max or not self._bytes
 
     def explain(self, count: int) -> str:
-        return f"{count} {_lack(count)} memory (need {size_text(self._bytes)})"
+        return f"{count} {_conjugate_lack(count)} memory (need {format_size(self._bytes)})"
 
 
-def _lack(count: int) -> str:
+def _conjugate_lack(count: int) -> str:
     return "lacks" if count == 1 else "lack"
 
 
-def static_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]:
+def make_static_filters(demand: Demand, terms: Sequence[AffinityTerm] | str) -> list[Filter]:
     """Return the filters whose results do not change while a batch of tasks is placed.
 
     `terms` is the parsed node affinity, or the error message if it cannot be parsed.
     """
     filters: list[Filter] = [IsReady(), NotDraining(), NotInMaintenance()]
-    filters += [HasNoBlockingCondition(kind) for kind in ConditionKind if kind.stops_work]
+    filters += [HasNoBlockingCondition(kind) for kind in ConditionKind if kind.blocks_container_starts]
     filters.append(Untainted(demand.tolerations))
     if demand.tenant is not None:
-        filters.append(BelongsTo(demand.tenant))
+        filters.append(MatchesTenant(demand.tenant))
     if demand.guard is not None:
         filters.append(EnforcesNetworkGuard(demand.guard))
     if demand.restricted:
         filters.append(HasNoBlockingCondition(ConditionKind.NO_ISOLATION))
     if demand.cpu_limit or demand.memory_limit_bytes:
-        filters.append(LargeEnough(demand.cpu_limit, demand.memory_limit_bytes))
+        filters.append(FitsResourceLimits(demand.cpu_limit, demand.memory_limit_bytes))
     if demand.host_paths or demand.volume_paths:
-        filters.append(HasPaths(demand.host_paths, demand.volume_paths))
+        filters.append(HasHostPaths(demand.host_paths, demand.volume_paths))
     if demand.foreign_volume:
         filters.append(VolumeNameConflict(demand.foreign_volume))
     if demand.pool is not None:
-        filters.append(HasPool(demand.pool))
+        filters.append(HasStoragePool(demand.pool))
     if demand.host_ports:
-        filters.append(HasHostPorts(demand.host_ports))
+        filters.append(PublishedPortsAreFree(demand.host_ports))
     if demand.process_lacks:
         filters.append(EngineSupportsSettings(demand.process_lacks))
     if demand.devices:
@@ -394,7 +394,7 @@ def static_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]:
     if demand.confined_to:
         filters.append(TrustsNamespace(demand.confined_to))
     if demand.architectures:
-        filters.append(RunsImage(demand.architectures))
+        filters.append(SupportsImageArchitecture(demand.architectures))
     if isinstance(terms, str):
         filters.append(UnreadableAffinity(terms))
     elif terms:
@@ -402,12 +402,12 @@ def static_filters(demand: Demand, terms: Sequence[Term] | str) -> list[Filter]:
     return filters
 
 
-def explain(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> str:
+def explain(candidates: Sequence[CandidateNode], filters: Sequence[Filter]) -> str:
     """Return the message that explains why no node can run a task.
 
     For example: ``no node fits: 2 nodes lack memory (need 4 GiB), 1 in maintenance``.
     """
-    reasons = rejections(candidates, filters)
+    reasons = list_rejection_reasons(candidates, filters)
     if not reasons:
         return "no node fits: there is none"
     first = reasons[0].split(" ", 1)
@@ -415,7 +415,7 @@ def explain(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> str:
     return f"no node fits: {first[0]} {noun} {first[1]}" + "".join(f", {reason}" for reason in reasons[1:])
 
 
-def rejections(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> list[str]:
+def list_rejection_reasons(candidates: Sequence[CandidateNode], filters: Sequence[Filter]) -> list[str]:
     """Return the rejection reasons, ordered by the number of nodes affected, highest first.
 
     A node is counted only for the first filter that rejects it.
@@ -423,16 +423,16 @@ def rejections(candidates: Sequence[Candidate], filters: Sequence[Filter]) -> li
     members = [candidate for candidate in candidates if candidate.node.status is not NodeStatus.LEFT]
     rejected: dict[int, list[str]] = {}
     for candidate in members:
-        if (i := _rejected_by(candidate, filters)) is not None:
+        if (i := _find_rejecting_filter(candidate, filters)) is not None:
             rejected.setdefault(i, []).append(candidate.node.id)
     return [_format_reason(filters[i], rejected[i]) for i in sorted(rejected, key=lambda i: (-len(rejected[i]), i))]
 
 
 def _format_reason(rule: Filter, node_ids: Sequence[str]) -> str:
     reason = rule.explain(len(node_ids))
-    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, EnforcesNetworkGuard | HasPool) else reason
+    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, EnforcesNetworkGuard | HasStoragePool) else reason
 
 
-def _rejected_by(candidate: Candidate, filters: Sequence[Filter]) -> int | None:
+def _find_rejecting_filter(candidate: CandidateNode, filters: Sequence[Filter]) -> int | None:
     """Return the index of the first filter that rejects the node, or None."""
     return next((i for i, rule in enumerate(filters) if not rule.check(candidate)), None)

@@ -15,28 +15,28 @@ from math import isqrt
 from msgspec import Struct
 
 from consensus.commands import Placement
-from consensus.model.affinity import Term, affinity_labels, parse_affinity
+from consensus.model.affinity import AffinityTerm, make_affinity_labels, parse_affinity
 from consensus.model.devices import choose_devices
 from consensus.model.workload import has_untolerated_taint
 from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
-from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, millis
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedResources, to_millicores
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (
     Filter,
     HasCpu,
     HasFreeDevices,
-    HasFreePorts,
-    HasHostPorts,
     HasMemory,
-    HasVolumes,
+    HasVolumeData,
+    HostNetworkPortsAreFree,
     NotDraining,
     NotInMaintenance,
+    PublishedPortsAreFree,
     explain,
-    rejections,
-    static_filters,
+    list_rejection_reasons,
+    make_static_filters,
 )
 from hivemind.orchestrator.scheduler.queue import LoadQueue, NodeChangeLog, SpreadQueue, ZonedQueue
-from hivemind.orchestrator.scheduler.score import Score, Scoring
+from hivemind.orchestrator.scheduler.score import NodeScorer, Score
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot
 
 _SOFT_TAINT_EFFECTS = ("PreferNoSchedule",)
@@ -47,7 +47,7 @@ def place(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Placement]:
 
     The result is deterministic. Takes about nodes·(distinct demands + large apps) + tasks·log(nodes) steps.
     """
-    batch = _Batch(snapshot, tasks)
+    batch = _PlacementBatch(snapshot, tasks)
     return [batch.place(task) for task in tasks]
 
 
@@ -66,10 +66,10 @@ class ExplainedPlacement(Struct, frozen=True, kw_only=True):
     turned_down: tuple[str, ...] = ()
 
 
-def explain_all(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[ExplainedPlacement]:
+def place_with_explanations(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[ExplainedPlacement]:
     """Return the same decisions as `place`, each with its reasons."""
-    batch = _Batch(snapshot, tasks)
-    return [batch.explained(task) for task in tasks]
+    batch = _PlacementBatch(snapshot, tasks)
+    return [batch.place_and_explain(task) for task in tasks]
 
 
 class _DemandGroup:
@@ -86,36 +86,36 @@ class _DemandGroup:
     def __init__(
         self,
         demand: Demand,
-        candidates: Iterable[Candidate],
+        candidates: Iterable[CandidateNode],
         affinity: AffinityMatch,
-        scoring: Scoring,
+        scoring: NodeScorer,
         changes: NodeChangeLog,
     ) -> None:
-        terms: Sequence[Term] | str
+        terms: Sequence[AffinityTerm] | str
         try:
             terms = parse_affinity(demand.node_affinity)
         except ValueError as error:
             terms = str(error)
-        self.filters: list[Filter] = static_filters(demand, terms)
+        self.filters: list[Filter] = make_static_filters(demand, terms)
         self.bound_ports = demand.bound_ports
         self.resource_filters: list[Filter] = [HasCpu(demand.cpu), HasMemory(demand.memory_bytes)]
         if demand.bound_ports:
-            self.resource_filters.append(HasFreePorts(demand.bound_ports))
+            self.resource_filters.append(HostNetworkPortsAreFree(demand.bound_ports))
         self.devices = demand.devices
         if demand.devices:
             self.resource_filters.append(HasFreeDevices(demand.devices))
-        self.cpu_millis = millis(demand.cpu)
+        self.cpu_millis = to_millicores(demand.cpu)
         self.memory_bytes = demand.memory_bytes
         candidates = [candidate for candidate in candidates if all(rule.check(candidate) for rule in self.filters)]
-        preferred: list[Candidate] = []
-        avoided: list[Candidate] = []
+        preferred: list[CandidateNode] = []
+        avoided: list[CandidateNode] = []
         for candidate in candidates:
             avoids = candidate.node.taints and has_untolerated_taint(
                 candidate.node.taints, demand.tolerations, _SOFT_TAINT_EFFECTS
             )
             (avoided if avoids else preferred).append(candidate)
         self.tiers = [preferred, avoided] if avoided else [preferred]
-        self.fits = self._make_fits()
+        self.fits = self._make_capacity_check()
         self.affinity = affinity
         self.affinity_costs = scoring.affinity_costs(affinity)
         self.spread = demand.spread
@@ -123,11 +123,11 @@ class _DemandGroup:
         self.queues = [LoadQueue(tier, self.fits, self.affinity_costs, changes) for tier in self.tiers]
         self.failure: str | None = None
 
-    def _make_fits(self) -> Callable[[Candidate], bool]:
+    def _make_capacity_check(self) -> Callable[[CandidateNode], bool]:
         """Return one function that checks all `resource_filters`, for speed: it runs several times per task."""
         cpu_millis, memory_bytes = self.cpu_millis, self.memory_bytes
 
-        def fits(candidate: Candidate) -> bool:
+        def fits(candidate: CandidateNode) -> bool:
             return (not cpu_millis or candidate.cpu_millis + cpu_millis <= candidate.cpu_millis_max) and (
                 not memory_bytes or candidate.memory_bytes + memory_bytes <= candidate.memory_bytes_max
             )
@@ -140,16 +140,16 @@ class _DemandGroup:
         return fits
 
 
-class _Batch:
+class _PlacementBatch:
     """The working state of the nodes while the tasks of a batch are placed one after another."""
 
     def __init__(self, snapshot: Snapshot, tasks: Sequence[PendingTask]) -> None:
-        nothing = Reserved()
-        self._scoring = Scoring(snapshot.settings, [node.id for node in snapshot.nodes])
+        nothing = ReservedResources()
+        self._scoring = NodeScorer(snapshot.settings, [node.id for node in snapshot.nodes])
         self._changes = NodeChangeLog(kept=self._scoring.improves)
-        cost = self._scoring.base_cost()
+        cost = self._scoring.make_base_cost_function()
         self._candidates = {
-            node.id: Candidate(
+            node.id: CandidateNode(
                 node,
                 snapshot.reserved.get(node.id, nothing),
                 snapshot.settings,
@@ -185,23 +185,23 @@ class _Batch:
     def _try_place(self, task: PendingTask, group: _DemandGroup) -> Placement:
         if group.failure is not None and task.node_id is None:
             return Placement(task.task_id, None, group.failure)
-        candidate = self._choose(task, group)
+        candidate = self._choose_node(task, group)
         if candidate is None and task.node_id is not None:
-            reason = explain(self._allowed(task), self._filters(task, group))
+            reason = explain(self._list_allowed_nodes(task), self._list_task_filters(task, group))
             return Placement(task.task_id, None, f"bound to {task.node_id}: {reason}")
         if candidate is None:
             # Nodes only fill up while a batch is placed, so the later tasks with this demand fail for the same reason.
-            group.failure = explain(list(self._candidates.values()), self._filters(task, group))
+            group.failure = explain(list(self._candidates.values()), self._list_task_filters(task, group))
             return Placement(task.task_id, None, group.failure)
         self._assign(task, group, candidate)
         return Placement(task.task_id, candidate.node.id)
 
-    def explained(self, task: PendingTask) -> ExplainedPlacement:
+    def place_and_explain(self, task: PendingTask) -> ExplainedPlacement:
         group = self._group(task.demand)
-        reasons = tuple(rejections(self._allowed(task), self._filters(task, group)))
+        reasons = tuple(list_rejection_reasons(self._list_allowed_nodes(task), self._list_task_filters(task, group)))
         spread = dict(self._spread.get(task.spread_key, {}))
         hopeless = group.failure is not None and task.node_id is None
-        candidate = None if hopeless else self._choose(task, group)
+        candidate = None if hopeless else self._choose_node(task, group)
         score = None if candidate is None else self._scoring.score(candidate, group.affinity)
         replicas = 0 if candidate is None else spread.get(candidate.node.id, 0)
         return ExplainedPlacement(placement=self.place(task), score=score, replicas_there=replicas, turned_down=reasons)
@@ -214,47 +214,53 @@ class _Batch:
             self._groups[demand] = group
         return group
 
-    def _pins(self, volumes: Iterable[str]) -> dict[str, frozenset[str]]:
+    def _find_volume_nodes(self, volumes: Iterable[str]) -> dict[str, frozenset[str]]:
         return {name: self._pinned[name] for name in volumes if name in self._pinned}
 
-    def _allowed(self, task: PendingTask) -> list[Candidate]:
+    def _list_allowed_nodes(self, task: PendingTask) -> list[CandidateNode]:
         """Return the nodes that the task may use: the node that it is bound to, or else all nodes."""
         return [candidate for candidate in self._candidates.values() if task.node_id in (None, candidate.node.id)]
 
-    def _filters(self, task: PendingTask, group: _DemandGroup) -> list[Filter]:
+    def _list_task_filters(self, task: PendingTask, group: _DemandGroup) -> list[Filter]:
         if task.node_id is not None:
             # A bound task replaces one on the same node, which has its volumes and ports, also during maintenance.
-            waived = (NotInMaintenance, NotDraining if task.resumes else HasHostPorts)
+            waived = (NotInMaintenance, NotDraining if task.resumes else PublishedPortsAreFree)
             filters = [rule for rule in group.filters if not isinstance(rule, waived)]
             return [*filters, *group.resource_filters]
-        pinned = self._pins(task.demand.volumes)
-        return [*group.filters, *([HasVolumes(pinned)] if pinned else []), *group.resource_filters]
+        pinned = self._find_volume_nodes(task.demand.volumes)
+        return [*group.filters, *([HasVolumeData(pinned)] if pinned else []), *group.resource_filters]
 
-    def _choose(self, task: PendingTask, group: _DemandGroup) -> Candidate | None:
+    def _choose_node(self, task: PendingTask, group: _DemandGroup) -> CandidateNode | None:
         spread = self._spread.setdefault(task.spread_key, {})
         if task.node_id is not None:
             bound = self._candidates.get(task.node_id)
-            fits = bound is not None and all(rule.check(bound) for rule in self._filters(task, group))
+            fits = bound is not None and all(rule.check(bound) for rule in self._list_task_filters(task, group))
             return bound if fits else None
         preferred = self._candidates.get(task.preferred_node or "")
-        if preferred is not None and all(rule.check(preferred) for rule in self._filters(task, group)):
+        if preferred is not None and all(rule.check(preferred) for rule in self._list_task_filters(task, group)):
             return preferred
         if not task.demand.volumes:
-            return self._best(task, group, spread)
-        pinned = self._pins(task.demand.volumes)
+            return self._find_best_node(task, group, spread)
+        pinned = self._find_volume_nodes(task.demand.volumes)
         # Put a new volume on the node that has the other volumes mounted together with it. Otherwise the apps that
         # mount them all would fit on no node.
-        companions = self._pins(chain.from_iterable(set(map(self._companions_of, task.demand.volumes))))
+        companions = self._find_volume_nodes(
+            chain.from_iterable(set(map(self._get_co_mounted_volumes, task.demand.volumes)))
+        )
         if companions:
-            candidate = self._best_pinned(task, pinned | companions, group, spread)
+            candidate = self._find_best_node_with_data(task, pinned | companions, group, spread)
             if candidate is not None:
                 return candidate
-        return self._best_pinned(task, pinned, group, spread) if pinned else self._best(task, group, spread)
+        return (
+            self._find_best_node_with_data(task, pinned, group, spread)
+            if pinned
+            else self._find_best_node(task, group, spread)
+        )
 
-    def _companions_of(self, volume: str) -> frozenset[str]:
+    def _get_co_mounted_volumes(self, volume: str) -> frozenset[str]:
         return self._companions.get(volume, frozenset())
 
-    def _assign(self, task: PendingTask, group: _DemandGroup, candidate: Candidate) -> None:
+    def _assign(self, task: PendingTask, group: _DemandGroup, candidate: CandidateNode) -> None:
         node_id, spread = candidate.node.id, self._spread[task.spread_key]
         candidate.take(group.cpu_millis, group.memory_bytes)
         if group.bound_ports:
@@ -269,7 +275,7 @@ class _Batch:
         for name in task.demand.volumes:
             self._pinned[name] = frozenset((node_id,))
 
-    def _best(self, task: PendingTask, group: _DemandGroup, spread: dict[str, int]) -> Candidate | None:
+    def _find_best_node(self, task: PendingTask, group: _DemandGroup, spread: dict[str, int]) -> CandidateNode | None:
         if self._sizes[task.spread_key] < self._own_queue_from and not group.zones:
             for shared in group.queues:
                 candidate = shared.best(spread)
@@ -282,15 +288,15 @@ class _Batch:
         key = task.spread_key, task.demand
         queues = self._queues.get(key)
         if queues is None:
-            queues = self._queues[key] = [self._queue(task, group, tier, spread) for tier in group.tiers]
+            queues = self._queues[key] = [self._make_node_queue(task, group, tier, spread) for tier in group.tiers]
         return next((candidate for queue in queues if (candidate := queue.best()) is not None), None)
 
-    def _queue(
-        self, task: PendingTask, group: _DemandGroup, candidates: Sequence[Candidate], spread: dict[str, int]
+    def _make_node_queue(
+        self, task: PendingTask, group: _DemandGroup, candidates: Sequence[CandidateNode], spread: dict[str, int]
     ) -> SpreadQueue | ZonedQueue:
         if not group.zones:
             return SpreadQueue(candidates, group.fits, group.affinity_costs, spread, self._changes)
-        by_zone: dict[str, list[Candidate]] = {}
+        by_zone: dict[str, list[CandidateNode]] = {}
         for candidate in candidates:
             by_zone.setdefault(group.zones[candidate.node.id], []).append(candidate)
         queues = {
@@ -310,17 +316,17 @@ class _Batch:
                     counts[zone_of(self._candidates[node_id], label)] += count
         return counts
 
-    def _best_pinned(
+    def _find_best_node_with_data(
         self, task: PendingTask, pinned: dict[str, frozenset[str]], group: _DemandGroup, spread: dict[str, int]
-    ) -> Candidate | None:
+    ) -> CandidateNode | None:
         """Return the best node among those that have the data of all of the task's local volumes."""
         node_ids = frozenset.intersection(*pinned.values())
         for tier in group.tiers:
             candidates = [candidate for candidate in tier if candidate.node.id in node_ids and group.fits(candidate)]
             if candidates:
-                return self._queue(task, group, candidates, spread).best()
+                return self._make_node_queue(task, group, candidates, spread).best()
         return None
 
 
-def zone_of(candidate: Candidate, label: str) -> str:
-    return affinity_labels(candidate.node).get(label, "")
+def zone_of(candidate: CandidateNode, label: str) -> str:
+    return make_affinity_labels(candidate.node).get(label, "")

@@ -20,9 +20,9 @@ from consensus.model.task import Task
 from consensus.queries.volumes.data_holds import is_held
 from consensus.store import lookups
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, ReservedCache, millis
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedCache, ReservedResources, to_millicores
 from hivemind.orchestrator.scheduler.demand import Demand
-from hivemind.orchestrator.scheduler.filters import static_filters
+from hivemind.orchestrator.scheduler.filters import make_static_filters
 from hivemind.orchestrator.scheduler.snapshot import PendingTask
 
 MAX_PREEMPTORS_PER_PLAN = 32
@@ -70,7 +70,7 @@ class _NodeCapacity(Struct):
 def _find_lowest_priority(state: State) -> int:
     """Return the lowest priority of any app; 0 without apps."""
     by_class = lookups.BY_PRIORITY_CLASS["apps"]
-    classes = [state.get_members(by_class, name) for name in state.list_terms(by_class)]
+    classes = [state.get_indexed_keys(by_class, name) for name in state.list_terms(by_class)]
     priorities = [state.priority(state.apps[next(iter(apps))].spec) for apps in classes]
     if sum(map(len, classes)) < len(state.apps):
         priorities.append(state.map_priority_classes()[DEFAULT].value)
@@ -123,13 +123,13 @@ def plan_preemptions(
 
 
 def _build_node_capacity(state: State, node: Node, settings: SchedulerSettings, cache: ReservedCache) -> _NodeCapacity:
-    now = Candidate(node, cache.of(state, node.id), settings)
+    now = CandidateNode(node, cache.of(state, node.id), settings)
     free_cpu, free_memory = now.cpu_millis_max - now.cpu_millis, now.memory_bytes_max - now.memory_bytes
     running = []
     for task in state.list_node_tasks(node.id):
         spec = state.resolve_spec(task)
         resources = spec.all_resources
-        cpu, memory = millis(resources.cpu), resources.memory_bytes
+        cpu, memory = to_millicores(resources.cpu), resources.memory_bytes
         if state.is_initializing(task) or is_held(state, task.app):
             continue
         if task.wanted:
@@ -149,16 +149,16 @@ def _plan_preemption(
 
     Return the node id and the task ids, or None if preemption helps on no node.
     """
-    cpu, memory = millis(demand.cpu), demand.memory_bytes
+    cpu, memory = to_millicores(demand.cpu), demand.memory_bytes
     try:
-        filters = static_filters(demand, parse_affinity(demand.node_affinity))
+        filters = make_static_filters(demand, parse_affinity(demand.node_affinity))
     except ValueError:
         return None
     best: tuple[tuple[int, int, int, str], _NodeCapacity, list[_PreemptibleTask]] | None = None
     for room in nodes:
-        if not all(rule.check(Candidate(room.node, Reserved(), SchedulerSettings())) for rule in filters):
+        if not all(rule.check(CandidateNode(room.node, ReservedResources(), SchedulerSettings())) for rule in filters):
             continue
-        victims = _fewest_victims(room, cpu, memory, priority, tenant)
+        victims = _choose_victims(room, cpu, memory, priority, tenant)
         if victims is not None:
             worst = max((victim.priority for victim in victims), default=-(10**9))
             rank = (len(victims) > 0, worst, len(victims), room.node.id)
@@ -174,7 +174,7 @@ def _plan_preemption(
     return room.node.id, [victim.task.id for victim in victims]
 
 
-def _fewest_victims(
+def _choose_victims(
     room: _NodeCapacity, cpu: int, memory: int, priority: int, tenant: str | None
 ) -> list[_PreemptibleTask] | None:
     """Return the lowest-priority tasks of `tenant` that must stop so that `cpu` and `memory` are free.

@@ -14,10 +14,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any, Generic, TypeVar
 
-from hivemind.orchestrator.scheduler.capacity import Candidate
+from hivemind.orchestrator.scheduler.capacity import CandidateNode
 
 Rank = tuple[float, int, str]
-"""The sort key of a node, as in `Candidate.rank`: (cost, number of tasks, node id)."""
+"""The sort key of a node, as in `CandidateNode.rank`: (cost, number of tasks, node id)."""
 Entry = tuple[int, float, Rank]
 """A heap entry: (the app's replicas on the node, cost including affinity, rank)."""
 E = TypeVar("E", bound=tuple[Any, ...])
@@ -28,14 +28,14 @@ class NodeChangeLog:
 
     def __init__(self, *, kept: bool) -> None:
         self.kept = kept
-        self.taken: list[Candidate] = []
+        self.taken: list[CandidateNode] = []
 
-    def record_assignment(self, candidate: Candidate) -> None:
+    def record_assignment(self, candidate: CandidateNode) -> None:
         if self.kept:
             self.taken.append(candidate)
 
 
-class _Queue(ABC, Generic[E]):
+class _NodeQueue(ABC, Generic[E]):
     """Base class for a heap of candidate nodes.
 
     `affinity_costs` maps node ids to the part of the cost that stays the same for the whole batch.
@@ -43,8 +43,8 @@ class _Queue(ABC, Generic[E]):
 
     def __init__(
         self,
-        candidates: Iterable[Candidate],
-        fits: Callable[[Candidate], bool],
+        candidates: Iterable[CandidateNode],
+        fits: Callable[[CandidateNode], bool],
         affinity_costs: Mapping[str, float],
         changes: NodeChangeLog,
     ) -> None:
@@ -57,38 +57,40 @@ class _Queue(ABC, Generic[E]):
         heapq.heapify(self._heap)
 
     @abstractmethod
-    def _entry(self, candidate: Candidate) -> E:
+    def _entry(self, candidate: CandidateNode) -> E:
         """Return the node's current sort key."""
 
-    def _catch_up(self) -> None:
+    def _push_changed_nodes(self) -> None:
         taken = self._changes.taken
         for candidate in dict.fromkeys(taken[self._seen :]):
             if candidate.node.id in self._candidates:
                 heapq.heappush(self._heap, self._entry(candidate))
         self._seen = len(taken)
 
-    def _correct_top(self, candidate: Candidate) -> None:
-        """Replace the outdated top entry. If changes are recorded, `_catch_up` has already added the current one."""
+    def _refresh_stale_top_entry(self, candidate: CandidateNode) -> None:
+        """Replace the outdated top entry. If changes are recorded, `_push_changed_nodes` has already added the current
+        one.
+        """
         if self._changes.kept:
             heapq.heappop(self._heap)
         else:
             heapq.heapreplace(self._heap, self._entry(candidate))
 
 
-class LoadQueue(_Queue[tuple[float, Rank]]):
+class LoadQueue(_NodeQueue[tuple[float, Rank]]):
     """A queue of nodes ordered by cost, shared by all apps with the same scheduling requirements.
 
     It suits apps that have replicas on only a few of the nodes.
     """
 
-    def _entry(self, candidate: Candidate) -> tuple[float, Rank]:
+    def _entry(self, candidate: CandidateNode) -> tuple[float, Rank]:
         rank = candidate.rank
         return rank[0] + self._affinity_costs.get(rank[2], 0.0), rank
 
-    def best(self, excluded: Container[str]) -> Candidate | None:
+    def best(self, excluded: Container[str]) -> CandidateNode | None:
         """Return the lowest-cost node that has enough free capacity and whose id is not in `excluded`."""
         if self._changes.kept:
-            self._catch_up()
+            self._push_changed_nodes()
         heap, passed_over, best = self._heap, [], None
         while heap and best is None:
             rank = heap[0][1]
@@ -96,7 +98,7 @@ class LoadQueue(_Queue[tuple[float, Rank]]):
             if not self._fits(candidate):
                 heapq.heappop(heap)
             elif candidate.rank is not rank:
-                self._correct_top(candidate)
+                self._refresh_stale_top_entry(candidate)
             elif rank[2] in excluded:
                 passed_over.append(heapq.heappop(heap))
             else:
@@ -106,7 +108,7 @@ class LoadQueue(_Queue[tuple[float, Rank]]):
         return best
 
 
-class SpreadQueue(_Queue[Entry]):
+class SpreadQueue(_NodeQueue[Entry]):
     """A queue of nodes ordered by their number of replicas of one app, then by cost.
 
     The caller updates the counts in `spread`.
@@ -114,8 +116,8 @@ class SpreadQueue(_Queue[Entry]):
 
     def __init__(
         self,
-        candidates: Iterable[Candidate],
-        fits: Callable[[Candidate], bool],
+        candidates: Iterable[CandidateNode],
+        fits: Callable[[CandidateNode], bool],
         affinity_costs: Mapping[str, float],
         spread: Mapping[str, int],
         changes: NodeChangeLog,
@@ -123,14 +125,14 @@ class SpreadQueue(_Queue[Entry]):
         self._spread = spread
         super().__init__(candidates, fits, affinity_costs, changes)
 
-    def _entry(self, candidate: Candidate) -> Entry:
+    def _entry(self, candidate: CandidateNode) -> Entry:
         rank = candidate.rank
         node_id = rank[2]
         return self._spread.get(node_id, 0), rank[0] + self._affinity_costs.get(node_id, 0.0), rank
 
-    def best(self) -> Candidate | None:
+    def best(self) -> CandidateNode | None:
         if self._changes.kept:
-            self._catch_up()
+            self._push_changed_nodes()
         heap = self._heap
         while heap:
             count, _, rank = heap[0]
@@ -138,7 +140,7 @@ class SpreadQueue(_Queue[Entry]):
             if not self._fits(candidate):
                 heapq.heappop(heap)
             elif rank is not candidate.rank or count != self._spread.get(rank[2], 0):
-                self._correct_top(candidate)
+                self._refresh_stale_top_entry(candidate)
             else:
                 return candidate
         return None
@@ -160,10 +162,10 @@ class ZonedQueue:
         self._queues = dict(queues)
         self._in_zone = in_zone
 
-    def best(self) -> Candidate | None:
+    def best(self) -> CandidateNode | None:
         while self._queues:
             least = min(self._in_zone.get(zone, 0) for zone in self._queues)
-            best: tuple[Entry, Candidate] | None = None
+            best: tuple[Entry, CandidateNode] | None = None
             for zone in [zone for zone in self._queues if self._in_zone.get(zone, 0) == least]:
                 queue = self._queues[zone]
                 candidate = queue.best()

@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from consensus.model.scheduling import SchedulerSettings
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch
-from hivemind.orchestrator.scheduler.capacity import Candidate
+from hivemind.orchestrator.scheduler.capacity import CandidateNode
 
 
 class Score(Struct, frozen=True, kw_only=True):
@@ -40,7 +40,7 @@ class Score(Struct, frozen=True, kw_only=True):
         return self.load + self.network + self.affinity + self.anti_affinity + self.strategy
 
 
-class Scoring:
+class NodeScorer:
     """Scores the nodes of one batch.
 
     Attributes:
@@ -53,14 +53,14 @@ class Scoring:
         self.improves = settings.strategy in ("BestFit", "Random")
         self._strategy_value = self._make_strategy()
 
-    def base_cost(self) -> Callable[[Candidate], float]:
+    def make_base_cost_function(self) -> Callable[[CandidateNode], float]:
         """Return a function that computes a node's cost (negated score) from its load, without affinity."""
         settings, strategy_value = self._settings, self._strategy_value
         load_weight, strategy_weight = settings.weight_load, settings.weight_strategy
         if settings.strategy == "WorstFit":
             best = load_weight + strategy_weight
 
-            def by_booked(candidate: Candidate) -> float:
+            def by_booked(candidate: CandidateNode) -> float:
                 booked, busy = candidate.booked, candidate.busy
                 return load_weight * (busy if busy > booked else booked) + strategy_weight * booked - best
 
@@ -80,7 +80,7 @@ class Scoring:
                 costs[node_id] = costs.get(node_id, 0.0) + weight * share
         return costs
 
-    def score(self, candidate: Candidate, affinity: AffinityMatch) -> Score:
+    def score(self, candidate: CandidateNode, affinity: AffinityMatch) -> Score:
         settings, node_id = self._settings, candidate.node.id
         busy = max(candidate.busy, candidate.booked) if settings.strategy == "WorstFit" else candidate.busy
         return Score(
@@ -91,7 +91,7 @@ class Scoring:
             strategy=settings.weight_strategy * self._strategy_value(candidate),
         )
 
-    def _make_strategy(self) -> Callable[[Candidate], float]:
+    def _make_strategy(self) -> Callable[[CandidateNode], float]:
         match self._settings.strategy:
             case "WorstFit":
                 return lambda candidate: 1 - candidate.booked

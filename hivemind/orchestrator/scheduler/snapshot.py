@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.task import Task
 from consensus.queries.apps.devices import map_device_holders
 from consensus.queries.network.endpoints import is_reached_at_own_nodes
@@ -25,8 +25,8 @@ from consensus.queries.volumes.volume_moves import find_resuming_node
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
-from hivemind.orchestrator.scheduler.capacity import Reserved, ReservedCache
-from hivemind.orchestrator.scheduler.demand import Demand, find_guard, find_pool_need, taken_ports
+from hivemind.orchestrator.scheduler.capacity import ReservedCache, ReservedResources
+from hivemind.orchestrator.scheduler.demand import Demand, find_network_restriction, find_pool_requirement, taken_ports
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 
 
@@ -77,7 +77,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     """
 
     nodes: tuple[Node, ...]
-    reserved: Mapping[str, Reserved] = {}
+    reserved: Mapping[str, ReservedResources] = {}
     spread: Mapping[str, Mapping[str, int]] = {}
     pinned: Mapping[str, frozenset[str]] = {}
     companions: Mapping[str, frozenset[str]] = {}
@@ -88,14 +88,14 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     settings: SchedulerSettings = SchedulerSettings()
 
 
-def pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
+def list_pending_tasks(state: State) -> list[tuple[Task, PendingTask]]:
     """Return the unplaced tasks that should run, in placement order: by priority, then oldest first."""
-    return describe_tasks(
+    return attach_scheduling_requirements(
         state, (task for task in map(state.tasks.__getitem__, state.unplaced_task_ids) if task.wanted)
     )
 
 
-def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, PendingTask]]:
+def attach_scheduling_requirements(state: State, found: Iterable[Task]) -> list[tuple[Task, PendingTask]]:
     """Pair each task with its scheduling requirements, and sort the pairs into placement order."""
     tasks = list(found)
     if not tasks:
@@ -116,7 +116,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
     pending = []
     for task in tasks:
         spec = state.specs[task.app, task.revision]
-        slot = task.slot if spec.has_own_volumes or task.app in state.app_volumes else 0
+        slot = task.slot if spec.has_per_replica_volumes or task.app in state.app_volumes else 0
         key = (task.app, task.revision, slot)
         demand = demands.get(key)
         if demand is None:
@@ -125,11 +125,11 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
             resolved = state.resolve_spec(task)
             demand = demands[key] = Demand.of(
                 resolved,
-                _select_bound(state, (mount.name for mount in resolved.all_volumes)),
+                _select_node_bound_volumes(state, (mount.name for mount in resolved.all_volumes)),
                 architecture=architecture,
                 taken_ports=taken,
-                tenant=state.find_node_tenant(spec.namespace),
-                guard=find_guard(state, task.app, spec),
+                tenant=state.find_required_tenant_label(spec.namespace),
+                guard=find_network_restriction(state, task.app, spec),
                 restricted=needs_isolation(state, task.app, spec),
                 confined=is_confined(state, task.app),
             )
@@ -137,8 +137,8 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
                 demand = demands[key] = replace(
                     demand,
                     foreign_volume=find_foreign_volume(state, spec, slot) if slot else "",
-                    volume_paths=state.list_volume_paths(spec),
-                    pool=find_pool_need(state, demand.volumes, list_pending_pooled_volumes(state, spec, slot)),
+                    volume_paths=state.list_per_node_volume_paths(spec),
+                    pool=find_pool_requirement(state, demand.volumes, list_pending_pooled_volumes(state, spec, slot)),
                 )
         revision = task.revision if task.app in state.changing_apps else None
         writer = find_resuming_node(state, task)
@@ -151,7 +151,7 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
     return pending
 
 
-def _select_bound(state: State, names: Iterable[str]) -> frozenset[str]:
+def _select_node_bound_volumes(state: State, names: Iterable[str]) -> frozenset[str]:
     """Return the names of the volumes whose data is bound to a single node."""
     return frozenset(name for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
 
@@ -165,7 +165,7 @@ def _map_host_port_nodes(state: State, name: str) -> dict[int, str]:
     return {task.slot: task.node_id for task in tasks if task.node_id is not None}
 
 
-def take_snapshot(
+def build_scheduler_snapshot(
     state: State, pending: Sequence[PendingTask], node_metrics: NodeMetrics, cache: ReservedCache
 ) -> Snapshot:
     """Build the snapshot for placing `pending`.
@@ -186,11 +186,11 @@ def take_snapshot(
         companions=companions,
         affinities={text: match_affinity(state, text, node_metrics.coordinates) for text in affinities if text},
         busy=node_metrics.busy,
-        bound_ports=_bound_ports(state) if any(task.demand.bound_ports for task in pending) else {},
+        bound_ports=_map_host_network_ports(state) if any(task.demand.bound_ports for task in pending) else {},
         held_devices={
             each.id: frozenset(map_device_holders(state, each)) for each in state.nodes.values() if each.holdings
         },
-        settings=section_of(state.settings, SchedulerSettings),
+        settings=read_settings_section(state.settings, SchedulerSettings),
     )
 
 
@@ -206,9 +206,9 @@ def _count_replicas_by_node(state: State, pending: PendingTask) -> dict[str, int
     return counts
 
 
-def _bound_ports(state: State) -> dict[str, frozenset[HostPort]]:
+def _map_host_network_ports(state: State) -> dict[str, frozenset[HostPort]]:
     ports: dict[str, frozenset[HostPort]] = {}
-    for app, revision in state.get_members(lookups.SPECS_BY_NETWORK_MODE, "host"):
+    for app, revision in state.get_indexed_keys(lookups.SPECS_BY_NETWORK_MODE, "host"):
         bound = state.specs[app, revision].bound_ports
         for task in state.list_app_tasks(app) if bound else ():
             if task.node_id is not None and task.revision == revision:
@@ -225,9 +225,11 @@ def _map_volume_nodes(state: State, volumes: Iterable[str]) -> dict[str, frozens
 def _map_mounting_tasks(state: State, volumes: Set[str]) -> dict[str, list[Task]]:
     """Map each of `volumes` to the tasks that mount it."""
     users: dict[str, list[Task]] = {}
-    for app in {app for app, _ in state.find_mounting("specs", volumes)}:
+    for app in {app for app, _ in state.find_rows_mounting("specs", volumes)}:
         for task in state.list_app_tasks(app):
-            for name in {mount.name for mount in state.resolve_spec(task).of_slot(task.slot).all_volumes} & volumes:
+            for name in {
+                mount.name for mount in state.resolve_spec(task).resolve_for_replica(task.slot).all_volumes
+            } & volumes:
                 users.setdefault(name, []).append(task)
     return users
 
@@ -244,7 +246,7 @@ def _companions(state: State, volumes: frozenset[str]) -> dict[str, frozenset[st
         unread, seen = set(), seen | apps
         for app in apps:
             mounts = state.apps[app].spec.all_volumes
-            local = _select_bound(state, (mount.name for mount in mounts if not mount.per_replica))
+            local = _select_node_bound_volumes(state, (mount.name for mount in mounts if not mount.per_replica))
             if len(local) > 1:
                 unread |= local - groups.keys()
                 group = local.union(*(groups.get(name, ()) for name in local))
@@ -258,6 +260,6 @@ def _nodes_of_volume(state: State, volume: str, users: Iterable[Task]) -> frozen
     if bound is not None:
         return frozenset({bound})
     placed = [task for task in users if task.node_id in state.nodes]
-    held = [task for task in placed if task.node_id is not None and state.nodes[task.node_id].holds_tasks]
+    held = [task for task in placed if task.node_id is not None and state.nodes[task.node_id].has_live_tasks]
     wanted = [task for task in held if task.wanted]
     return frozenset(task.node_id for task in wanted or held if task.node_id is not None)

@@ -5,19 +5,19 @@ from __future__ import annotations
 from consensus.model.app import App
 from consensus.model.node import NodeStatus
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.queries.runnable_images import explain_unrunnable_image
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedResources
 from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (
     EngineSupportsSettings,
     Filter,
+    FitsResourceLimits,
     HasCpu,
     HasDevices,
     HasMemory,
-    LargeEnough,
-    RunsImage,
+    SupportsImageArchitecture,
     explain,
 )
 
@@ -31,16 +31,18 @@ def explain_unschedulable(state: State, app: App, revision: int) -> str:
         return why
     demand = Demand.of(state.specs[app.name, revision], frozenset(), architecture=app.architectures.get(revision, ""))
     filters: list[Filter] = [
-        LargeEnough(demand.cpu_limit, demand.memory_limit_bytes),
-        *([RunsImage(demand.architectures)] if demand.architectures else []),
+        FitsResourceLimits(demand.cpu_limit, demand.memory_limit_bytes),
+        *([SupportsImageArchitecture(demand.architectures)] if demand.architectures else []),
         *([EngineSupportsSettings(demand.process_lacks)] if demand.process_lacks else []),
         *([HasDevices(demand.devices)] if demand.devices else []),
         HasCpu(demand.cpu),
         HasMemory(demand.memory_bytes),
     ]
-    settings = section_of(state.settings, SchedulerSettings)
+    settings = read_settings_section(state.settings, SchedulerSettings)
     candidates = [
-        Candidate(node, Reserved(), settings) for node in state.nodes.values() if node.status is not NodeStatus.LEFT
+        CandidateNode(node, ReservedResources(), settings)
+        for node in state.nodes.values()
+        if node.status is not NodeStatus.LEFT
     ]
     if any(all(rule.check(candidate) for rule in filters) for candidate in candidates):
         return ""

@@ -11,14 +11,14 @@ from consensus.model.image import repository
 from consensus.model.namespace import short
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.queries.backups.restores import is_serving
-from consensus.queries.nodes.resumption import explain_closed
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.nodes.resumption import explain_unschedulable_node
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 from hivemind.orchestrator.stacks.restore_placement import NoPlace, SimulatedStart, place_volumes, simulate_start
-from runtime.tasks.image_pulls import ImageRequest, list_requests
+from runtime.tasks.image_pulls import ImageRequest, list_image_requests
 
 
-class Forecast(Struct, frozen=True):
+class RestoreForecast(Struct, frozen=True):
     """The predicted result of a restore: where its volumes go, and whether the stack could then start.
 
     Attributes:
@@ -31,63 +31,67 @@ class Forecast(Struct, frozen=True):
     pulls: tuple[tuple[str, ImageRequest], ...] = ()
 
 
-def forecast(state: State, row: Restore) -> Forecast:
+def predict_restore(state: State, row: Restore) -> RestoreForecast:
     """Predict a restore, keeping the volumes on their nodes unless the services can only start elsewhere.
 
     Raises `NoPlace`.
     """
     volumes = row.volumes if all(each.node_id for each in row.volumes) else place_volumes(state, row)
     serves = is_serving(state, row)
-    is_closed = any(explain_closed(state, each.node_id) for each in volumes)
+    is_closed = any(explain_unschedulable_node(state, each.node_id) for each in volumes)
     if state.feature_level < STARTABLE_SUCCESSORS or not (serves or is_closed):
-        return Forecast(volumes)
-    found = _evaluate(state, row, volumes)
+        return RestoreForecast(volumes)
+    found = _evaluate_volume_placement(state, row, volumes)
     if found.obstacle and row.kind != "undo":
         try:
-            elsewhere = _evaluate(state, row, place_volumes(state, row, stays=False))
+            elsewhere = _evaluate_volume_placement(state, row, place_volumes(state, row, stays=False))
         except NoPlace:
             elsewhere = found
         found = found if elsewhere.obstacle else elsewhere
-    return found if serves else Forecast(found.volumes)
+    return found if serves else RestoreForecast(found.volumes)
 
 
 def foresee_restore(state: State, row: Restore) -> tuple[str, Sequence[tuple[str, ImageRequest]]]:
     """Return a restore's blocker and required image pulls. Implements `api.deps.Deps.foresee_restore`."""
     try:
-        found = forecast(state, row)
+        found = predict_restore(state, row)
     except NoPlace as error:
         return str(error), []
     return found.obstacle, found.pulls
 
 
-def _evaluate(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> Forecast:
+def _evaluate_volume_placement(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> RestoreForecast:
     starts = simulate_start(state, row, volumes)
     awaited = {short(each.app) for start in starts for each in start.spec.depends_on}
     for start in starts:
         name = short(start.spec.name)
-        if start.problem and (name in awaited or not _is_unplaced(state, row.stack, name)):
-            closed = (explain_closed(state, each) for each in start.homes or _list_only_node(state))
-            return Forecast(volumes, f"{name} could not start again: {next(filter(None, closed), start.problem)}")
-    return Forecast(volumes, pulls=tuple(dict.fromkeys(_list_pulls(state, row, starts))))
+        if start.problem and (name in awaited or not _is_service_unplaced_now(state, row.stack, name)):
+            closed = (explain_unschedulable_node(state, each) for each in start.homes or _list_node_if_single(state))
+            return RestoreForecast(
+                volumes, f"{name} could not start again: {next(filter(None, closed), start.problem)}"
+            )
+    return RestoreForecast(volumes, pulls=tuple(dict.fromkeys(_list_image_pulls(state, row, starts))))
 
 
-def _list_pulls(state: State, row: Restore, starts: Sequence[SimulatedStart]) -> Iterator[tuple[str, ImageRequest]]:
+def _list_image_pulls(
+    state: State, row: Restore, starts: Sequence[SimulatedStart]
+) -> Iterator[tuple[str, ImageRequest]]:
     """Yield the image pulls needed, except the cluster's own images, which come from the recovery point."""
     saved = () if row.contents is None else row.contents.objects.images
     own = {repository(image.name.removesuffix(":")) for image in saved}
     for start in starts:
-        for request in list_requests(start.spec):
+        for request in list_image_requests(start.spec):
             if repository(request.image) not in own and state.find_held_image(request.image, row.stack) is None:
                 yield from ((node_id, request) for node_id in start.node_ids)
 
 
-def _is_unplaced(state: State, stack: str, name: str) -> bool:
+def _is_service_unplaced_now(state: State, stack: str, name: str) -> bool:
     """Return whether the service is already unschedulable before the restore, which therefore makes nothing worse."""
-    app = find_row(state, "apps", stack, name)
+    app = find_row_by_name(state, "apps", stack, name)
     tasks = [] if app is None else state.list_app_tasks(app.name)
     return bool(tasks) and not any(task.node_id for task in tasks)
 
 
-def _list_only_node(state: State) -> list[str]:
-    node_ids = [node.id for node in state.nodes.values() if node.holds_tasks]
+def _list_node_if_single(state: State) -> list[str]:
+    node_ids = [node.id for node in state.nodes.values() if node.has_live_tasks]
     return node_ids if len(node_ids) == 1 else []

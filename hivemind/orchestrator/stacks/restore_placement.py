@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.apply import volume_group
 from consensus.apply.draft import Draft
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
@@ -22,23 +22,23 @@ from consensus.queries.backups.restores import (
     find_volume,
     find_volume_key,
     has_data,
-    list_held_tasks,
     list_restores,
-    list_spared,
+    list_tasks_to_stop,
+    list_untouched_workloads,
 )
-from consensus.queries.nodes.resumption import explain_closed
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.nodes.resumption import explain_unschedulable_node
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_lost_or_removed, list_live_copies
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
     find_policy,
     is_in_pool,
     make_default_policy,
-    map_companions,
+    map_comounted_volumes,
 )
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.orchestrator.placing.dry_run import place_replicas
+from hivemind.orchestrator.placing.dry_run import simulate_replica_placement
 
 
 class NoPlace(Exception):
@@ -71,12 +71,12 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     """
     wanted = _read_desired_contents(state, row)
     specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
-    mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slots(wanted, spec)]
-    groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_companions(mounted))
-    homes = {group: _find_home(state, row, group) for group in (groups[each.name] for each in row.volumes)}
+    mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slot_volumes(wanted, spec)]
+    groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_comounted_volumes(mounted))
+    homes = {group: _find_nodes_with_data(state, row, group) for group in (groups[each.name] for each in row.volumes)}
     nodes = {group: required or (preferred if stays else "") for group, (required, preferred) in homes.items()}
     if not all(nodes.values()):
-        _schedule(_make_draft(state, row, wanted, nodes), wanted, specs, nodes, homes)
+        _choose_nodes_by_simulation(_make_post_restore_draft(state, row, wanted, nodes), wanted, specs, nodes, homes)
     # Keep volumes from the same former node together, because a later deploy may mount a currently unused volume with
     # the others.
     successors = {
@@ -89,7 +89,9 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
         group = groups[each.name]
         wants_pool = any(_wants_pool(state, wanted, name) for name in group)
         former = _find_former_node(wanted, group)
-        node_id = nodes[group] or homes[group][1] or successors.get(former) or _choose_any(state, wanted, group)
+        node_id = (
+            nodes[group] or homes[group][1] or successors.get(former) or _choose_fallback_node(state, wanted, group)
+        )
         if wants_pool and node_id not in state.storage_pools:
             raise NoPlace(f"node {node_id} has not reported whether it supports a storage pool", is_temporary=True)
         wants_pool |= each.source == "snapshot" and is_in_pool(state, each.origin)
@@ -102,29 +104,34 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
 
 def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[SimulatedStart]:
     """Simulate starting the restored apps, placing one replica of each, or one for each slot with data."""
-    wanted, spared = _read_desired_contents(state, row), list_spared(state, row)
-    draft = _make_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
+    wanted, spared = _read_desired_contents(state, row), list_untouched_workloads(state, row)
+    draft = _make_post_restore_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
     starts = []
-    for spec in _sort_by_needs(wanted.apps.values()):
+    for spec in _sort_constrained_first(wanted.apps.values()):
         if (name := spec.name) in spared or name in wanted.finished or name in wanted.stopped:
             continue
-        slots = [names for _, names in _list_slots(wanted, spec) if names]
+        slots = [names for _, names in _list_slot_volumes(wanted, spec) if names]
         mounted = (find_volume(draft.state, row.stack, each) for names in slots for each in names)
         homes = tuple(sorted({volume.node_id for volume in mounted if volume is not None and volume.node_id}))
         if spec.is_global:
-            app = find_row(state, "apps", row.stack, name)
+            app = find_row_by_name(state, "apps", row.stack, name)
             tasks = [] if app is None else filter(state.serves, state.list_app_tasks(app.name))
             starts.append(SimulatedStart(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
         elif spec.replicas:
-            placed = place_replicas(draft, _strip(spec, min(spec.replicas, max(1, len(slots)))))
+            placed = simulate_replica_placement(
+                draft, _strip_spec_for_simulation(spec, min(spec.replicas, max(1, len(slots))))
+            )
             # The draft does not link an app to its anonymous volumes.
-            problems = (*(each.message for each in placed), *(explain_closed(state, each) for each in homes))
+            problems = (
+                *(each.message for each in placed),
+                *(explain_unschedulable_node(state, each) for each in homes),
+            )
             node_ids = homes or tuple(sorted({each.node_id for each in placed if each.node_id}))
             starts.append(SimulatedStart(spec, node_ids, homes, next(filter(None, problems), "")))
     return starts
 
 
-def _sort_by_needs(specs: Iterable[AppSpec]) -> list[AppSpec]:
+def _sort_constrained_first(specs: Iterable[AppSpec]) -> list[AppSpec]:
     """Sort apps with placement constraints first, so that they decide the node of any volumes that they share."""
     return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
 
@@ -136,14 +143,14 @@ def _read_desired_contents(state: State, row: Restore) -> StackContents:
     apps = list_keys(state, "apps", stack)
     return StackContents(
         namespace=stack,
-        apps={short(key): as_written(state, state.apps[key].spec) for key in apps},
-        jobs={short(key): as_written(state, state.jobs[key].spec) for key in list_keys(state, "jobs", stack)},
+        apps={short(key): to_user_facing_spec(state, state.apps[key].spec) for key in apps},
+        jobs={short(key): to_user_facing_spec(state, state.jobs[key].spec) for key in list_keys(state, "jobs", stack)},
         volumes={short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)},
         anonymous_volumes={short(key): state.app_volumes[key].slots for key in apps if key in state.app_volumes},
     )
 
 
-def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, frozenset[str]]]:
+def _list_slot_volumes(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, frozenset[str]]]:
     """Yield each replica slot with the local volumes that it mounts. The slots are inferred from the volumes."""
     anonymous = wanted.anonymous_volumes.get(spec.name, {})
     own = (
@@ -151,13 +158,13 @@ def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, fro
     )
     numbers = (*anonymous, *(name.rpartition("-")[2] for name in own))
     for slot in sorted({1, *(int(each) for each in numbers if each.isdecimal())}):
-        names = [mount.of_slot(slot).name for mount in spec.all_volumes]
+        names = [mount.resolve_for_replica(slot).name for mount in spec.all_volumes]
         if (found := anonymous.get(str(slot))) is not None:
             names += (short(mount.volume) for mount in found.used)
         yield slot, frozenset(name for name in names if name in wanted.volumes and wanted.volumes[name].type == "local")
 
 
-def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, str]:
+def _find_nodes_with_data(state: State, row: Restore, group: frozenset[str]) -> tuple[str, str]:
     """Return (required node, preferred node) for a group of volumes, based on existing data. "" means none."""
     required, preferred = dict[str, str](), ""
     for name in sorted(group):
@@ -179,13 +186,15 @@ def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, 
     return next(iter(required), ""), preferred
 
 
-def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[frozenset[str], str]) -> Draft:
+def _make_post_restore_draft(
+    state: State, row: Restore, wanted: StackContents, nodes: dict[frozenset[str], str]
+) -> Draft:
     """Return a scratch copy of the state as it will be once the data is restored, without the stack's replicas.
 
     `nodes` has "" for a volume group that has no node yet.
     """
     draft, stack = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1)), wanted.namespace
-    for task in list_held_tasks(state, replace(row, spared=list_spared(state, row))):
+    for task in list_tasks_to_stop(state, replace(row, spared=list_untouched_workloads(state, row))):
         draft.delete_task(task)
     for each in list_restores(state, stack):
         draft.delete(Restore, each.id)
@@ -206,7 +215,7 @@ def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[f
     return draft
 
 
-def _schedule(
+def _choose_nodes_by_simulation(
     draft: Draft,
     wanted: StackContents,
     specs: list[AppSpec],
@@ -217,13 +226,13 @@ def _schedule(
 
     Data leaves its current node only if the apps cannot run there.
     """
-    for spec in _sort_by_needs(specs):
-        slots = [names for _, names in _list_slots(wanted, spec) if names]
+    for spec in _sort_constrained_first(specs):
+        slots = [names for _, names in _list_slot_volumes(wanted, spec) if names]
         own = [group for group in nodes if not nodes[group] and any(group & names for names in slots)]
         for tries_home in (True, False) if any(homes[group][1] for group in own) else (False,):
             for group in own:
                 _bind(draft, wanted.namespace, group, homes[group][1] if tries_home else "")
-            placed = place_replicas(draft, _strip(spec, len(slots))) if slots else []
+            placed = simulate_replica_placement(draft, _strip_spec_for_simulation(spec, len(slots))) if slots else []
             if all(each.node_id for each in placed):
                 break
         for names, each in zip(slots, placed, strict=False):
@@ -242,7 +251,7 @@ def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None
         draft.put(replace(known, node_id=node_id or None))
 
 
-def _strip(spec: AppSpec, replicas: int) -> AppSpec:
+def _strip_spec_for_simulation(spec: AppSpec, replicas: int) -> AppSpec:
     """Return the spec without secrets, configs, routes and dependencies, for simulating its placement.
 
     They do not affect placement, and may not exist until the restore has installed them.
@@ -256,9 +265,9 @@ def _find_former_node(wanted: StackContents, group: frozenset[str]) -> str:
     return min((wanted.volumes[name].node_id or "" for name in group if name in wanted.volumes), default="")
 
 
-def _choose_any(state: State, wanted: StackContents, group: frozenset[str]) -> str:
+def _choose_fallback_node(state: State, wanted: StackContents, group: frozenset[str]) -> str:
     """Choose a fallback node, because data is restored even if no app mounts it, or its app fits nowhere."""
-    tenant = state.find_node_tenant(wanted.namespace)
+    tenant = state.find_required_tenant_label(wanted.namespace)
     former = {wanted.volumes[name].node_id for name in group if name in wanted.volumes}
     fitting = [node.id for node in state.nodes.values() if node.schedulable and node.belongs_to(tenant)]
     if not fitting:

@@ -5,17 +5,17 @@ from __future__ import annotations
 import enum
 import math
 
-from consensus.clock_steps import NO_STEPS, Steps
+from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
-from consensus.queries.backups.restore_progress import observe_restore
+from consensus.queries.backups.restore_progress import measure_restore_progress
 from consensus.queries.backups.restores import list_running_tasks, map_missing_images
-from consensus.queries.backups.undo import get_undo_s
+from consensus.queries.backups.undo import get_undo_retention_s
 from consensus.queries.stacks.operations import find_restore_conflict
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
 from consensus.store.state import State
-from hivemind.orchestrator.stacks.restore_forecast import forecast
+from hivemind.orchestrator.stacks.restore_forecast import predict_restore
 from hivemind.orchestrator.stacks.restore_placement import NoPlace
 from hivemind.orchestrator.stacks.stack_deploys import Wait, record_failures
 
@@ -33,44 +33,48 @@ The service may need those domains in order to start, for example for single sig
 """
 
 
-class Step(enum.Enum):
+class RestoreStep(enum.Enum):
     LOAD_IMAGES = enum.auto()
     STOP = enum.auto()
     SWAP = enum.auto()
 
 
-Decision = Step | PlaceRestore | AdvanceRestore | ReleaseRestore | Wait
+Decision = RestoreStep | PlaceRestore | AdvanceRestore | ReleaseRestore | Wait
 
 
-def decide(state: State, row: Restore, now_s: float, steps: Steps = NO_STEPS) -> Decision:
+def decide_restore_step(state: State, row: Restore, now_s: float, steps: ClockJumps = NO_STEPS) -> Decision:
     """Return the next step of a restore that is in progress, or that can still be undone."""
     if row.finished_at_s is not None:
-        end_s = math.inf if row.lacks_data or row.previous is None else row.finished_at_s + get_undo_s(state)
+        end_s = math.inf if row.lacks_data or row.previous is None else row.finished_at_s + get_undo_retention_s(state)
         end_s += steps.delay_s(row.finished_at_s)
         return Wait(end_s) if now_s < end_s else ReleaseRestore(row.id)
-    if row.status is not RestoreStatus.STARTING and (waiting := _await_nodes(state, row, now_s)) is not None:
+    if row.status is not RestoreStatus.STARTING and (waiting := _decide_on_lost_nodes(state, row, now_s)) is not None:
         return waiting
     if row.status is RestoreStatus.FETCHING:
         return _decide_fetching(state, row, now_s)
     if row.status is RestoreStatus.STOPPING:
         waits = [f"container {each.id} did not stop" for each in list_running_tasks(state, row)[:1]]
         waits += (
-            f"copying the excluded files of {each.name} took too long" for each in row.volumes if each.awaits_excluded
+            f"copying the excluded files of {each.name} took too long"
+            for each in row.volumes
+            if each.awaits_excluded_files
         )
-        return _fail_at(row, now_s, row.step_at_s + STOP_LIMIT_S, waits[0]) if waits else Step.SWAP
-    return Wait() if state.is_suspended(row.stack) else _decide_started(state, row, now_s)
+        return _wait_then_fail(row, now_s, row.step_at_s + STOP_LIMIT_S, waits[0]) if waits else RestoreStep.SWAP
+    return Wait() if state.is_suspended(row.stack) else _decide_after_swap(state, row, now_s)
 
 
 def fail(row: Restore, reason: str) -> AdvanceRestore:
     return AdvanceRestore(row.id, row.version, RestoreStatus.FAILED, reason)
 
 
-def _fail_at(row: Restore, now_s: float, due_s: float, reason: str) -> AdvanceRestore | Wait:
+def _wait_then_fail(row: Restore, now_s: float, due_s: float, reason: str) -> AdvanceRestore | Wait:
     return Wait(due_s) if now_s < due_s else fail(row, reason)
 
 
-def _await_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | Wait | None:
-    busy = [(each.node_id, f"volume {each.name}") for each in row.volumes if not row.is_swapped or each.awaits_load]
+def _decide_on_lost_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | Wait | None:
+    busy = [
+        (each.node_id, f"volume {each.name}") for each in row.volumes if not row.is_swapped or each.awaits_dump_load
+    ]
     # The only node of a restored cluster may not have registered yet.
     if row.kind != "cluster":
         busy += ((each.node_id, f"host path {each.path}") for each in row.paths if not each.is_applied)
@@ -81,14 +85,14 @@ def _await_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | W
             return fail(row, f"node {node_id}, to which {what} was being restored, was removed")
         is_stopped = row.status is RestoreStatus.STOPPING and not row.lacks_data
         due_s = state.nodes[node_id].status_since_s + (STOPPED_NODE_TIMEOUT_S if is_stopped else NODE_TIMEOUT_S)
-        return _fail_at(row, now_s, due_s, f"node {node_id}, to which {what} was being restored, is lost")
+        return _wait_then_fail(row, now_s, due_s, f"node {node_id}, to which {what} was being restored, is lost")
     return None
 
 
 def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
     # Images come first, because a database's WAL is replayed by its own image.
     if map_missing_images(state, row):
-        return Step.LOAD_IMAGES
+        return RestoreStep.LOAD_IMAGES
     is_placed, is_fetched = all(each.node_id for each in row.volumes), row.is_fetched
     # A cordon or a full disk may end before the download does.
     if is_placed and not (is_fetched or any(state.nodes[each.node_id].draining for each in row.volumes)):
@@ -97,19 +101,19 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
     if is_fetched and find_restore_conflict(state, row) is not None:
         return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING) if row.obstacle else Wait()
     try:
-        found = forecast(state, row)
+        found = predict_restore(state, row)
     except NoPlace as error:
         # The nodes of a restored cluster have yet to start.
         patience_s = math.inf if row.kind == "cluster" else STOPPED_NODE_TIMEOUT_S
-        return _fail_at(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
+        return _wait_then_fail(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
     if found.obstacle and (is_fetched or not is_placed):
-        return postpone(row, found.obstacle, now_s)
+        return postpone_or_fail(row, found.obstacle, now_s)
     if found.volumes != row.volumes:
         return PlaceRestore(row.id, row.version, found.volumes)
-    return Step.STOP if is_fetched else Wait()
+    return RestoreStep.STOP if is_fetched else Wait()
 
 
-def postpone(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait:
+def postpone_or_fail(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait:
     """Record why the stack must keep serving, and fail the restore if that persists.
 
     The timeout is at least as long as the download took, so that a long download is not abandoned quickly.
@@ -117,15 +121,15 @@ def postpone(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait
     if obstacle != row.obstacle:
         return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING, obstacle)
     patience_s = max(BLOCKER_TIMEOUT_S, row.step_at_s - row.created_at_s)
-    return _fail_at(row, now_s, row.step_at_s + patience_s, obstacle)
+    return _wait_then_fail(row, now_s, row.step_at_s + patience_s, obstacle)
 
 
-def _decide_started(state: State, row: Restore, now_s: float) -> Decision:
-    for each in (each for each in row.volumes if each.awaits_load):
-        app = find_row(state, "apps", row.stack, each.app)
+def _decide_after_swap(state: State, row: Restore, now_s: float) -> Decision:
+    for each in (each for each in row.volumes if each.awaits_dump_load):
+        app = find_row_by_name(state, "apps", row.stack, each.app)
         if app is None or not (app.spec.replicas or app.spec.is_global):
             return fail(row, f"the dump of volume {each.name} needs the app {each.app}, which is stopped or deleted")
-    services = observe_restore(state, row, now_s)
+    services = measure_restore_progress(state, row, now_s)
     if failures := record_failures(state, [each for each in services if each.state == "failed"]):
         message = "; ".join(each.message for each in failures)
         # Setting `failures` implies that the data is complete, so omit them otherwise.

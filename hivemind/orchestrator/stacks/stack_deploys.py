@@ -23,8 +23,14 @@ from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeploy
 from consensus.queries.apps.dependencies import is_stopped, list_awaited_apps
 from consensus.queries.backups.deploy_points import advise_data_rollback
 from consensus.queries.backups.restores import explain_restoring
-from consensus.queries.stacks.deploy_progress import ServiceProgress, observe_services
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.stacks.deploy_progress import ServiceProgress, measure_service_progress
+from consensus.queries.stacks.stack_deploys import (
+    find_checkpoint,
+    find_row_by_name,
+    is_migration,
+    list_deploys,
+    list_replicas,
+)
 from consensus.queries.volumes.copy_records import is_member
 from consensus.queries.volumes.volume_groups import find_group
 from consensus.store.state import State
@@ -40,7 +46,7 @@ The site is down during this time.
 _OUTCOMES = {DeploymentStatus.FAILED: "has failed", DeploymentStatus.PAUSED: "is paused"}
 
 
-class Step(enum.Enum):
+class DeployStep(enum.Enum):
     """The steps that change the stack's objects."""
 
     START = enum.auto()
@@ -54,40 +60,46 @@ class Wait(Struct, frozen=True):
     until_s: float = math.inf
 
 
-Decision = Step | AdvanceStackDeploy | Wait
+Decision = DeployStep | AdvanceStackDeploy | Wait
 
 
-def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
+def decide_deploy_step(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
     """Return the next step of a deploy in progress. `watch_s` is how long new replicas must keep running."""
     if state.is_suspended(row.stack) or explain_restoring(state, row.stack):
         return Wait()
     if row.adoption is not None and row.adoption.is_open:
         return _decide_adoption(state, row, row.adoption, now_s, watch_s)
     if row.status is StackDeployStatus.QUEUED:
-        return _when_unblocked(state, row, Step.START)
+        return _decide_unless_blocked(state, row, DeployStep.START)
     if row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None:
-        return _when_unblocked(state, row, Step.ROLL_BACK)
-    services = observe_services(state, row, now_s, watch_s)
+        return _decide_unless_blocked(state, row, DeployStep.ROLL_BACK)
+    services = measure_service_progress(state, row, now_s, watch_s)
     failed = [each for each in services if each.state == "failed"]
     unfinished = (each for each in services if each.state in ("waiting", "paused"))
-    open_ones = [each.due_at_s for each in unfinished if not _awaits_failed(state, row, each, failed)]
+    open_ones = [each.due_at_s for each in unfinished if not _awaits_failed_service(state, row, each, failed)]
     wait = Wait(min(open_ones)) if open_ones else None
     if row.status is StackDeployStatus.ROLLING_BACK:
-        return _fail_rollback(state, row, failed) if failed else wait or _advance(row, StackDeployStatus.ROLLED_BACK)
-    if reason := _explain_interference(state, row):
-        return abandon(state, row, reason)
+        return (
+            _fail_rollback(state, row, failed)
+            if failed
+            else wait or _make_advance_command(row, StackDeployStatus.ROLLED_BACK)
+        )
+    if reason := _explain_manual_interference(state, row):
+        return roll_back_or_fail(state, row, reason)
     if failed:
         return _handle_failures(state, row, failed, wait)
     if wait is not None or (row.has_deferred_changes and row.mode == "staged"):
         return wait or Wait()
     if row.has_deferred_changes:
-        return _when_unblocked(state, row, Step.FINISH)
-    return _advance(row, StackDeployStatus.SUCCEEDED)
+        return _decide_unless_blocked(state, row, DeployStep.FINISH)
+    return _make_advance_command(row, StackDeployStatus.SUCCEEDED)
 
 
-def _awaits_failed(state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]) -> bool:
+def _awaits_failed_service(
+    state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]
+) -> bool:
     """Return whether a service is waiting for a failed dependency, with no rollout deadline to end the wait."""
-    app = find_row(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
+    app = find_row_by_name(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
     if app is None or app.rollout or service.due_at_s < math.inf:
         return False
     awaited = {short(each.name) for each in list_awaited_apps(state, app, app.revision)}
@@ -102,25 +114,27 @@ def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: 
     removal = "" if is_member(state, adoption.node_id) else f"node {adoption.node_id} has left the cluster"
     if row.status is StackDeployStatus.ROLLING_BACK:
         if row.rollback_changes is None:
-            return _when_unblocked(state, row, Step.ROLL_BACK)
+            return _decide_unless_blocked(state, row, DeployStep.ROLL_BACK)
         message = f"{row.message}; start the compose project manually, because {removal}"
-        return _advance(row, StackDeployStatus.FAILED, message) if removal else Wait()
+        return _make_advance_command(row, StackDeployStatus.FAILED, message) if removal else Wait()
     if removal:
-        return abandon(state, row, removal)
+        return roll_back_or_fail(state, row, removal)
     if row.status is StackDeployStatus.QUEUED:
-        return Wait() if adoption.is_copying else Step.START
+        return Wait() if adoption.is_copying else DeployStep.START
     if changed := (*row.overridden, *row.scaled):
-        return abandon(state, row, f"{changed[0]} was changed manually before the stack could replace the project")
-    services = observe_services(state, row, now_s, watch_s)
+        return roll_back_or_fail(
+            state, row, f"{changed[0]} was changed manually before the stack could replace the project"
+        )
+    services = measure_service_progress(state, row, now_s, watch_s)
     if failures := record_failures(state, [each for each in services if each.state == "failed"]):
-        return abandon(state, row, _describe(failures), failures)
-    up_at_s = max((_find_up_at_s(state, row, each) for each in services), default=0.0)
+        return roll_back_or_fail(state, row, _join_failure_messages(failures), failures)
+    up_at_s = max((_find_service_up_time_s(state, row, each) for each in services), default=0.0)
     if now_s < up_at_s:
         return Wait(min(up_at_s, *(each.due_at_s for each in services)))
-    return _when_unblocked(state, row, Step.FINISH)
+    return _decide_unless_blocked(state, row, DeployStep.FINISH)
 
 
-def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
+def _find_service_up_time_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
     """Return when a service counts as up, as for ``docker compose up --wait``.
 
     The service is monitored for longer once it has taken over from the Compose project.
@@ -129,7 +143,7 @@ def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> f
         return 0.0
     if service.kind != "app" or not 0 < service.wanted <= service.ready:
         return math.inf
-    app, wanted = find_row(state, "apps", row.stack, service.name), row.objects.apps[service.name]
+    app, wanted = find_row_by_name(state, "apps", row.stack, service.name), row.objects.apps[service.name]
     statuses = [task.status for task in list_replicas(state, app)]
     if any(status.unexpected_restarts for status in statuses):
         return math.inf
@@ -138,21 +152,23 @@ def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> f
     return max(status.started_at_s or 0.0 for status in statuses) + ADOPTION_MIN_UPTIME_S
 
 
-def abandon(state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()) -> AdvanceStackDeploy:
+def roll_back_or_fail(
+    state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()
+) -> AdvanceStackDeploy:
     """Return the command that rolls a deploy back if it is atomic and has a rollback target, or else ends it."""
     if row.status is StackDeployStatus.ROLLING_BACK:
         message = f"{row.message}; {reason}. {_advise_repair(state, row)}"
-        return _advance(row, StackDeployStatus.FAILED, message, failures)
+        return _make_advance_command(row, StackDeployStatus.FAILED, message, failures)
     if _may_roll_back(state, row):
-        return _advance(row, StackDeployStatus.ROLLING_BACK, reason, failures)
+        return _make_advance_command(row, StackDeployStatus.ROLLING_BACK, reason, failures)
     if row.source.kind == "rollback" and (advice := advise_data_rollback(state, row.stack)):
         reason += f". If the newer version has migrated the data, {advice}"
     elif find_checkpoint(state, row) is not None:
         reason += f"; `hivemind stack rollback {row.stack}` restores the previous version"
-    return _advance(row, StackDeployStatus.FAILED, reason, failures)
+    return _make_advance_command(row, StackDeployStatus.FAILED, reason, failures)
 
 
-def _advance(
+def _make_advance_command(
     row: StackDeploy,
     status: StackDeployStatus,
     message: str = "",
@@ -170,10 +186,10 @@ def _advance(
     )
 
 
-def _when_unblocked(state: State, row: StackDeploy, step: Step) -> Decision:
+def _decide_unless_blocked(state: State, row: StackDeploy, step: DeployStep) -> Decision:
     blockers = find_step_blockers(state, row)
     if blockers.aborts:
-        return _advance(row, row.status, aborts=blockers.aborts)
+        return _make_advance_command(row, row.status, aborts=blockers.aborts)
     return Wait() if blockers else step
 
 
@@ -181,12 +197,12 @@ def _may_roll_back(state: State, row: StackDeploy) -> bool:
     return row.mode == "atomic" and find_checkpoint(state, row) is not None
 
 
-def _explain_interference(state: State, row: StackDeploy) -> str:
+def _explain_manual_interference(state: State, row: StackDeploy) -> str:
     """Return why a manual change keeps the deploy from succeeding; "" if none does."""
     for change in row.changes if row.scaled or row.overridden else ():
         if change.kind != "app" or change.change == "delete" or change.name not in (*row.scaled, *row.overridden):
             continue
-        app = find_row(state, "apps", row.stack, change.name)
+        app = find_row_by_name(state, "apps", row.stack, change.name)
         if app is not None and not is_stopped(state, app):
             continue
         verb = "deleted" if app is None else "stopped"
@@ -199,16 +215,23 @@ def _explain_interference(state: State, row: StackDeploy) -> str:
 
 def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None) -> Decision:
     failures = record_failures(state, failed)
-    reason, checkpoint = _describe(failures) + _describe_lost_nodes(state, row), find_checkpoint(state, row)
-    if checkpoint is None or row.mode != "atomic" or checkpoint.before.has_broken([each.name for each in failed]):
-        return abandon(state, row, reason, failures)
+    reason, checkpoint = (
+        _join_failure_messages(failures) + _describe_lost_nodes(state, row),
+        find_checkpoint(state, row),
+    )
+    if (
+        checkpoint is None
+        or row.mode != "atomic"
+        or checkpoint.before.caused_any_failure([each.name for each in failed])
+    ):
+        return roll_back_or_fail(state, row, reason, failures)
     if wait is not None:
         # A service that the deploy has changed may yet fail, too.
         return wait
     if row.has_deferred_changes:
-        return abandon(state, row, reason, failures)
+        return roll_back_or_fail(state, row, reason, failures)
     message = f"{reason}; the rest of the deploy stays in place, because it has not broken a working service"
-    return _advance(row, StackDeployStatus.FAILED, message, failures)
+    return _make_advance_command(row, StackDeployStatus.FAILED, message, failures)
 
 
 def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
@@ -226,12 +249,12 @@ def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
 
 def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgress]) -> AdvanceStackDeploy:
     failures = record_failures(state, failed)
-    apps = (find_row(state, "apps", row.stack, each.name) for each in failed)
+    apps = (find_row_by_name(state, "apps", row.stack, each.name) for each in failed)
     is_down = any(not any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
     outcome = (
         "the previous version does not start either, so the site is down" if is_down else "the rollback has failed"
     )
-    return abandon(state, row, f"{outcome}: {_describe(failures)}", failures)
+    return roll_back_or_fail(state, row, f"{outcome}: {_join_failure_messages(failures)}", failures)
 
 
 def _advise_repair(state: State, row: StackDeploy) -> str:
@@ -266,5 +289,5 @@ def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[Dep
     return failures
 
 
-def _describe(failures: Sequence[DeployFailure]) -> str:
+def _join_failure_messages(failures: Sequence[DeployFailure]) -> str:
     return "; ".join(each.message for each in failures)

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import math
 
-from consensus.clock_steps import NO_STEPS, Steps
+from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.commands import ExpireKeptCopy
-from consensus.queries.backups.undo import compute_end_s, list_surplus, may_expire
+from consensus.queries.backups.undo import compute_expiry_s, list_surplus, may_expire
 from consensus.store.state import State
 
 
-def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[ExpireKeptCopy], float]:
+def plan(state: State, wall_s: float, steps: ClockJumps = NO_STEPS) -> tuple[list[ExpireKeptCopy], float]:
     """Return the expiry commands, and when to plan again if nothing changes. Times are Unix seconds."""
     ends_s = {
-        copy.id: compute_end_s(state, copy) + steps.delay_s(copy.kept_at_s)
+        copy.id: compute_expiry_s(state, copy) + steps.delay_s(copy.kept_at_s)
         for copy in state.kept_copies.values()
         if may_expire(state, copy)
     }

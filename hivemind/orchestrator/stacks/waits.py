@@ -24,7 +24,7 @@ _KIND = AlertKind.OPERATION_WAITS
 _MAX_NAMED = 3
 
 
-class WaitWatch:
+class QueuedOperationWatch:
     """Tracks how long each operation has waited.
 
     A new leader restarts the count, but keeps the alerts of waits that continue.
@@ -48,34 +48,34 @@ class WaitWatch:
         if 0 <= wall_s - self._reviewed_s < pause_s:
             self._due_at_s = self._reviewed_s + pause_s
             return [*due]
-        return [*due, *self._review(state, wall_s)]
+        return [*due, *self._update_long_wait_alerts(state, wall_s)]
 
-    def _review(self, state: State, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
+    def _update_long_wait_alerts(self, state: State, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
         stacks = sorted(waits.list_busy_stacks(state))
         nodes = sorted(node.id for node in state.nodes.values() if node.draining)
         found = [
-            *collect("stack", stacks, lambda key: [(key, _list_waiters(state, key, wall_s))]),
+            *collect("stack", stacks, lambda key: [(key, _list_waiting_operations(state, key, wall_s))]),
             *collect("node", nodes, lambda key: [(f"node/{key}", waits.list_node_waiters(state, key))]),
         ]
         known, self._since_s, problems = self._since_s, {}, {}
         for subject, waiters in found:
             self._since_s |= {(subject, each.title): known.get((subject, each.title), wall_s) for each in waiters}
             long = [each for each in waiters if wall_s - self._since_s[subject, each.title] >= LONG_WAIT_S]
-            if named := long or (waiters if _KIND.id_of(subject) in state.alerts else []):
+            if named := long or (waiters if _KIND.get_lifecycle_id(subject) in state.alerts else []):
                 message = "; ".join(each.describe() for each in named[:_MAX_NAMED])
-                problems[_KIND, subject] = Problem(Severity.WARNING, _name_resource(state, subject), message)
+                problems[_KIND, subject] = Problem(Severity.WARNING, _choose_alert_resource(state, subject), message)
         self._reviewed_s, self._due_at_s = wall_s, wall_s + REVIEW_S if found else math.inf
         return reconcile_alerts(state, [_KIND], problems, wall_s)
 
 
-def _list_waiters(state: State, stack: str, wall_s: float) -> list[waits.Waiter]:
+def _list_waiting_operations(state: State, stack: str, wall_s: float) -> list[waits.WaitingOperation]:
     """Return a stack's waiting operations. One broken backup schedule must not hide the others."""
     schedules = list_keys(state, "backup_schedules", stack)
-    backups = collect("backup schedule", schedules, lambda key: waits.list_schedule_waiters(state, key, wall_s))
-    return [*waits.list_unscheduled_waiters(state, stack, wall_s), *backups]
+    backups = collect("backup schedule", schedules, lambda key: waits.list_waiting_volume_backups(state, key, wall_s))
+    return [*waits.list_waiters_except_schedules(state, stack, wall_s), *backups]
 
 
-def _name_resource(state: State, subject: str) -> str:
+def _choose_alert_resource(state: State, subject: str) -> str:
     """Return the resource to attach a stack's alert to, since a stack is not a resource itself.
 
     Using one of the namespace's objects lets that namespace's users see the alert.
@@ -89,5 +89,5 @@ def _can_resume(state: State, stack: str) -> bool:
     for row in list_operations(state, stack):
         if not is_alive(state, row) or (row.is_waiting and find_operation_conflict(state, row) is None):
             return True
-    rows = (state.databases[key] for key in state.get_members(lookups.ACTIVE_UPGRADES, stack))
-    return any(row.upgrade and row.upgrade.waits and not waits.describe_awaited_by_upgrade(state, row) for row in rows)
+    rows = (state.databases[key] for key in state.get_indexed_keys(lookups.ACTIVE_UPGRADES, stack))
+    return any(row.upgrade and row.upgrade.waits and not waits.describe_upgrade_blocker(state, row) for row in rows)

@@ -30,25 +30,25 @@ from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.databases import list_confirmed_databases
 from consensus.queries.volumes.volume_groups import find_group, has_lost_writer, merge_policies
 from consensus.raft.errors import RaftError
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.term import MAX_WAIT_S, MIN_THREAD_PLAN_SIZE
-from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
+from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed_write_alerts
 from hivemind.orchestrator.volumes.failover import (
     PromotionChoice,
-    choose_copy,
+    choose_mirror_to_promote,
     describe_blocked_failover,
-    select_complete,
+    select_complete_mirrors,
 )
-from hivemind.orchestrator.volumes.groups import MountLayout, Plan, make_plan, select_plan_inputs
+from hivemind.orchestrator.volumes.groups import MountLayout, VolumeGroupsPlan, make_plan, select_plan_inputs
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.databases.services import WHOLE
 from runtime.peers.nodes import Nodes
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 from runtime.volumes.mirrors.services import LEASE, MIRROR_STATUS, PREPARE, LeaseRequest, MirrorStatus, PrepareRequest
 from runtime.volumes.results import VolumeError, VolumeUnreachable
 
@@ -70,19 +70,19 @@ class VolumeController:
         self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
     ) -> None:
         self._fsm = fsm
-        self._try = partial(try_command, proposer)
+        self._try = partial(try_propose, proposer)
         self._raft = raft
         self._nodes = nodes
         self._wall_s = wall_s
         self._leases: Leases | None = None
-        nodes.serve(LEASE, self._grant)
+        nodes.serve(LEASE, self._grant_writer_leases)
 
     async def run(self, *, safe_mode: bool = False) -> None:
         """Run until cancelled.
 
         In safe mode, only grant leases, because writers would stop serving without them.
         """
-        await while_leading(self._raft, lambda _term: self._lead(safe_mode))
+        await run_while_leader(self._raft, lambda _term: self._lead(safe_mode))
 
     async def _lead(self, safe_mode: bool) -> None:
         leases = self._leases = Leases(trio.current_time())
@@ -90,12 +90,12 @@ class VolumeController:
             if safe_mode:
                 await trio.sleep_forever()
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(keep_running, "groups of volumes", partial(self._reconcile_groups, leases))
-                nursery.start_soon(keep_running, "failovers of volumes", partial(self._watch_writers, leases))
+                nursery.start_soon(run_with_restarts, "groups of volumes", partial(self._reconcile_groups, leases))
+                nursery.start_soon(run_with_restarts, "failovers of volumes", partial(self._watch_writers, leases))
         finally:
             self._leases = None
 
-    async def _grant(self, request: LeaseRequest) -> dict[str, float]:
+    async def _grant_writer_leases(self, request: LeaseRequest) -> dict[str, float]:
         leases = self._leases
         if leases is not None:
             try:
@@ -120,7 +120,7 @@ class VolumeController:
         groups = {group.id: group for name in request.copies.values() if (group := find_group(state, name))}
         for group in groups.values():
             if group.writer == request.node_id and group.failover is None:
-                bounds = leases.choose_bounds(state, group, request.lags.get(group.id, {}), trio.current_time())
+                bounds = leases.choose_lag_bounds(state, group, request.lags.get(group.id, {}), trio.current_time())
                 if bounds != group.lag_bounds:
                     attempt = await self._try(BoundLags(group.id, group.epoch, bounds))
                     if not attempt.is_accepted:
@@ -144,7 +144,7 @@ class VolumeController:
 
     async def _plan(self, state: State, leases: Leases) -> tuple[list[AnyCommand], float]:
         """Return the commands to propose, and the Unix time at which to plan again even if nothing changes."""
-        leases.forget_deleted(state)
+        leases.drop_deleted_app_history(state)
         if len(state.apps) + len(state.tasks) < MIN_THREAD_PLAN_SIZE or not state.volume_policies:
             plan = make_plan(state, self._wall_s())
         else:
@@ -152,7 +152,7 @@ class VolumeController:
         ends_s = [end_s for _, _, end_s in damage.list_recent_damage(state, self._wall_s())]
         return [*plan.commands, *self._plan_alerts(state, plan)], min([plan.due_at_s, *ends_s])
 
-    def _plan_alerts(self, state: State, plan: Plan) -> Iterator[AnyCommand]:
+    def _plan_alerts(self, state: State, plan: VolumeGroupsPlan) -> Iterator[AnyCommand]:
         problems = {
             (AlertKind.COPY_MISSING, name): Problem(Severity.WARNING, f"volume/{name}", message)
             for name, message in plan.shortages.items()
@@ -171,7 +171,9 @@ class VolumeController:
                 problems[AlertKind.POOL_FAILED, pool.node_id] = Problem(
                     Severity.CRITICAL, f"node/{pool.node_id}", message
                 )
-        problems |= {(AlertKind.RESPONSES_UNCONFIRMED, name): problem for name, problem in list_unconfirmed(state)}
+        problems |= {
+            (AlertKind.RESPONSES_UNCONFIRMED, name): problem for name, problem in list_unconfirmed_write_alerts(state)
+        }
         kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED, AlertKind.RESPONSES_UNCONFIRMED
         problems.update((key, problem) for key, problem, _ in damage.list_recent_damage(state, self._wall_s()))
         problems.update(damage.list_problems(state))
@@ -183,7 +185,7 @@ class VolumeController:
         busy: set[str] = set()
 
         async def replace_writer(group_id: str) -> None:
-            await keep_running(f"failover of volume group {group_id}", partial(self._fail_over, group_id, leases))
+            await run_with_restarts(f"failover of volume group {group_id}", partial(self._fail_over, group_id, leases))
             busy.discard(group_id)
 
         async with trio.open_nursery() as nursery:
@@ -192,7 +194,7 @@ class VolumeController:
                     if group.id not in busy and (group.failover is not None or has_lost_writer(self._fsm.state, group)):
                         busy.add(group.id)
                         nursery.start_soon(replace_writer, group.id)
-                await self._fsm.wait_for_change(**_select_writers(self._fsm.state))
+                await self._fsm.wait_for_change(**_select_writer_tables(self._fsm.state))
 
     async def _fail_over(self, group_id: str, leases: Leases) -> None:
         """Drive a group's failover until the group has a writer again or is deleted."""
@@ -210,23 +212,29 @@ class VolumeController:
                 if failover is None:
                     await self._try(BeginFailover(group.id, group.epoch))
                 else:
-                    await self._promote(state, group, failover, leases)
+                    await self._choose_and_promote_mirror(state, group, failover, leases)
             with trio.move_on_at(until_s if until_s > trio.current_time() else trio.current_time() + RETRY_INTERVAL_S):
-                await self._fsm.wait_for_change(**_select_writers(state))
+                await self._fsm.wait_for_change(**_select_writer_tables(state))
 
-    async def _promote(self, state: State, group: VolumeGroup, failover: Failover, leases: Leases) -> None:
+    async def _choose_and_promote_mirror(
+        self, state: State, group: VolumeGroup, failover: Failover, leases: Leases
+    ) -> None:
         asked_s, answers = trio.current_time(), await self._query_mirrors(state, group)
 
         def can_run(node_id: str) -> bool:
-            return not MountLayout(state).make_hosts(group.volumes).explain_unfit(state.nodes[node_id])
+            return not MountLayout(state).make_host_evaluator(group.volumes).explain_unfit(state.nodes[node_id])
 
-        choice = choose_copy(state, group, answers, leases, asked_s=asked_s, wall_s=self._wall_s(), can_run=can_run)
+        choice = choose_mirror_to_promote(
+            state, group, answers, leases, asked_s=asked_s, wall_s=self._wall_s(), can_run=can_run
+        )
         if isinstance(choice, PromotionChoice) and choice.promised_s > 0:
             return
         problem = (
-            await self._take_over(state, group, failover, choice) if isinstance(choice, PromotionChoice) else choice
+            await self._promote_chosen_mirror(state, group, failover, choice)
+            if isinstance(choice, PromotionChoice)
+            else choice
         )
-        lacks_copy = state.feature_level >= WRITERS_STAY_UP and not select_complete(group, answers)
+        lacks_copy = state.feature_level >= WRITERS_STAY_UP and not select_complete_mirrors(group, answers)
         if problem and ((problem, lacks_copy) != (failover.problem, failover.lacks_copy) or failover.ordered):
             await self._try(DelayFailover(group.id, failover.id, failover.ordered, problem, lacks_copy))
 
@@ -245,7 +253,9 @@ class VolumeController:
                     nursery.start_soon(ask, node_id)
         return answers
 
-    async def _take_over(self, state: State, group: VolumeGroup, failover: Failover, choice: PromotionChoice) -> str:
+    async def _promote_chosen_mirror(
+        self, state: State, group: VolumeGroup, failover: Failover, choice: PromotionChoice
+    ) -> str:
         """Promote the chosen mirror to writer. Return why its node could not be prepared, or ""."""
         node_id = choice.promotion.node_id
         guarded = failover.id if state.feature_level >= WRITERS_STAY_UP else 0
@@ -282,5 +292,5 @@ class VolumeController:
         return tuple(name for name in confirmed if name in whole)
 
 
-def _select_writers(state: State) -> dict[str, object]:
+def _select_writer_tables(state: State) -> dict[str, object]:
     return state.select("volume_groups", *(("nodes", "live_copies", "storage_pools") if state.volume_groups else ()))

@@ -11,19 +11,23 @@ from collections.abc import Iterator
 from consensus.model.alert import Severity
 from consensus.queries.alerts import Problem
 from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.queries.volumes.durable_responses import explain_out_of_sync, list_gated_groups, requires_mirror
+from consensus.queries.volumes.durable_responses import (
+    explain_out_of_sync,
+    list_groups_delaying_responses,
+    requires_mirror,
+)
 from consensus.queries.volumes.volume_groups import has_lost_writer
 from consensus.store import lookups
 from consensus.store.state import State
 
 
-def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
+def list_unconfirmed_write_alerts(state: State) -> Iterator[tuple[str, Problem]]:
     """Yield each namespace whose writes no mirror confirms, together with the alert to raise.
 
     A new writer that has not recorded its in-sync mirrors yet raises no alert.
     """
     for namespace in state.list_terms(lookups.DURABLE_APPS):
-        for group in list_gated_groups(state, namespace):
+        for group in list_groups_delaying_responses(state, namespace):
             is_settled = not group.mirrors or (group.in_sync is not None and group.in_sync.epoch == group.epoch)
             is_alone = all(is_lost_or_removed(state, node_id) for node_id in group.in_sync_ids)
             if is_settled and is_alone and not has_lost_writer(state, group):
@@ -43,7 +47,7 @@ def has_single_reachable_copy(state: State, namespace: str) -> bool:
 
     If so, the namespace already has this module's alert, or will get it when the failover ends.
     """
-    groups = list_gated_groups(state, namespace)
+    groups = list_groups_delaying_responses(state, namespace)
     return any(
         sum(not is_lost_or_removed(state, each) for each in (group.writer, *group.mirror_ids)) == 1 for group in groups
     )

@@ -19,7 +19,12 @@ from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover
 from consensus.queries.nodes.stranded import suggest_kept_copy, suggest_recovery
 from consensus.queries.volumes.architectures import has_different_architecture
 from consensus.queries.volumes.durable_responses import explain_missing_writes
-from consensus.queries.volumes.volume_groups import explain_held_failover, explain_outage, is_damaged, merge_policies
+from consensus.queries.volumes.volume_groups import (
+    explain_failover_blocker,
+    explain_writer_outage,
+    is_damaged,
+    merge_policies,
+)
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
@@ -40,7 +45,7 @@ class PromotionChoice(Struct, frozen=True):
     snapshots: dict[str, str] = {}
 
 
-def select_complete(
+def select_complete_mirrors(
     group: VolumeGroup, answers: Mapping[str, Mapping[str, MirrorStatus]]
 ) -> dict[str, dict[str, MirrorStatus]]:
     """Return each mirror's statuses by volume name, for the mirrors that have all of the group's volumes.
@@ -54,7 +59,7 @@ def select_complete(
     }
 
 
-def choose_copy(
+def choose_mirror_to_promote(
     state: State,
     group: VolumeGroup,
     answers: Mapping[str, Mapping[str, MirrorStatus]],
@@ -76,9 +81,11 @@ def choose_copy(
     failover = group.failover
     assert failover is not None
     asked = [each for each in group.mirror_ids if failover.to in ("", each)]
-    complete = {node_id: found for node_id, found in select_complete(group, answers).items() if node_id in asked}
+    complete = {
+        node_id: found for node_id, found in select_complete_mirrors(group, answers).items() if node_id in asked
+    }
     if not complete:
-        lacks = (_explain_incomplete(group, each, answers.get(each)) for each in asked)
+        lacks = (_explain_incomplete_mirror(group, each, answers.get(each)) for each in asked)
         return f"there is no complete replica ({', '.join(lacks) or 'no other node has had a replica'})"
 
     damaged = {node_id for node_id in complete if is_damaged(state, group.keys, node_id)}
@@ -100,18 +107,20 @@ def choose_copy(
             promotion.node_id,
         )
 
-    choices = sorted((_make_choice(group, each, found, leases, asked_s) for each, found in complete.items()), key=rank)
+    choices = sorted(
+        (_make_promotion_choice(group, each, found, leases, asked_s) for each, found in complete.items()), key=rank
+    )
     if not failover.ordered:
         newest = choices[0].promotion
         max_loss_s = merge_policies(state, group.volumes).max_loss_s
         reasons = [
             (f"the replica on node {each.promotion.node_id} is damaged" if each.promotion.node_id in damaged else "")
             or explain_missing_writes(state, group, each.promotion.node_id)
-            or _explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s)
+            or _explain_unsafe_promotion(group, complete[each.promotion.node_id], each, max_loss_s)
             for each in choices
         ]
         choices = [choice for choice, reason in zip(choices, reasons, strict=True) if not reason]
-        if reason := explain_held_failover(state, group, wall_s) or ("" if choices else reasons[0]):
+        if reason := explain_failover_blocker(state, group, wall_s) or ("" if choices else reasons[0]):
             return f"{reason}; the replica on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
     choices = [choice for choice in choices if choice.promotion.node_id not in damaged] or choices
     # Prefer newer data over capacity to run the apps: a handover can move the volumes to another node later.
@@ -120,7 +129,7 @@ def choose_copy(
     return next((choice for choice in equals if can_run(choice.promotion.node_id)), equals[0])
 
 
-def _explain_incomplete(group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus] | None) -> str:
+def _explain_incomplete_mirror(group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus] | None) -> str:
     if not found:
         return f"node {node_id} {'does not respond' if found is None else 'has none'}"
     name = next(name for name in group.volumes if group.keys[name] not in found)
@@ -128,7 +137,7 @@ def _explain_incomplete(group: VolumeGroup, node_id: str, found: Mapping[str, Mi
     return f"node {node_id} lacks volume {short(name)}; after {command}, which starts it empty, the others can continue"
 
 
-def _make_choice(
+def _make_promotion_choice(
     group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus], leases: Leases, asked_s: float
 ) -> PromotionChoice:
     taken_s = asked_s - max(status.age_s for status in found.values())
@@ -155,7 +164,7 @@ def _make_choice(
     return PromotionChoice(promotion, {name: status.round for name, status in found.items()}, promised_s, snapshots)
 
 
-def _explain_unsafe(
+def _explain_unsafe_promotion(
     group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: PromotionChoice, max_loss_s: float
 ) -> str:
     if any(status.epoch != group.epoch for status in found.values()) or len(set(choice.rounds.values())) > 1:
@@ -168,7 +177,7 @@ def _explain_unsafe(
 def describe_blocked_failover(state: State, group: VolumeGroup, failover: Failover) -> str:
     """Return the alert message for a failover that is waiting for an operator."""
     name = merge_policies(state, group.volumes).volume
-    cause = explain_outage(state, group) or "cannot find the data"
+    cause = explain_writer_outage(state, group) or "cannot find the data"
     if failover.lacks_copy:
         ways = suggest_kept_copy(state, state.volumes[name]), suggest_recovery(state, state.volumes[name])
         way = ", or ".join(filter(None, ways)) or "see `hivemind help lost-data`"

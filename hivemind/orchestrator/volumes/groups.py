@@ -18,7 +18,7 @@ from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind
 from consensus.model.namespace import format_for_command, short
 from consensus.model.node import Node, NodeStatus
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, Mirror, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
@@ -32,9 +32,9 @@ from consensus.queries.volumes.volume_groups import (
     has_lost_writer,
     is_damaged,
     is_in_pool,
-    list_mounted_with,
-    list_with_data,
-    map_companions,
+    list_connected_volume_sets,
+    list_volumes_with_data_on,
+    map_comounted_volumes,
     merge_policies,
 )
 from consensus.store import lookups
@@ -48,7 +48,7 @@ from runtime.supervision.error_boundary import catch_and_report
 _MAX_LISTED_VOLUMES = 5
 
 
-class Plan(Struct, kw_only=True):
+class VolumeGroupsPlan(Struct, kw_only=True):
     """The commands that the leader should propose for volume groups, and the shortages to alert on.
 
     Attributes:
@@ -84,21 +84,25 @@ class MountLayout:
         """Cache the volumes that are mounted together with `volume`, and the specs that mount any of them."""
         if volume in self._specs:
             return
-        mounted = list_mounted_with(self._state, [volume])
-        self._companions.update(map_companions(mounted))
+        mounted = list_connected_volume_sets(self._state, [volume])
+        self._companions.update(map_comounted_volumes(mounted))
         self._specs[volume] = []
         for spec, names in mounted:
             for name in names:
                 self._specs.setdefault(name, []).append(spec)
 
-    def get_companions(self, volume: str) -> Collection[str]:
+    def get_co_mounted_volumes(self, volume: str) -> Collection[str]:
         self._read(volume)
         return self._companions.get(volume, [volume])
 
-    def list_together(self, volume: str) -> tuple[str, ...]:
+    def list_group_volumes(self, volume: str) -> tuple[str, ...]:
         """Return the volumes that belong in one group with `volume`, or () while `volume` has no data."""
         node_id = self._state.volumes[volume].node_id
-        names = [] if node_id is None else list_with_data(self._state, self.get_companions(volume), node_id)
+        names = (
+            []
+            if node_id is None
+            else list_volumes_with_data_on(self._state, self.get_co_mounted_volumes(volume), node_id)
+        )
         return tuple(names) if volume in names else ()
 
     def list_specs(self, volumes: Iterable[str]) -> list[WorkloadSpec]:
@@ -108,24 +112,24 @@ class MountLayout:
             specs += self._specs[name]
         return specs
 
-    def make_hosts(self, volumes: Sequence[str]) -> HostEvaluator:
+    def make_host_evaluator(self, volumes: Sequence[str]) -> HostEvaluator:
         return HostEvaluator(self._state, volumes, self.list_specs(volumes), self._reserved)
 
 
-def make_plan(state: State, wall_s: float) -> Plan:
+def make_plan(state: State, wall_s: float) -> VolumeGroupsPlan:
     """Plan the groups of all volumes that have a policy or a group.
 
     An error while planning one volume skips only that volume's group.
     """
     if not state.volume_groups and not any(policy.needs_pool for policy in state.volume_policies.values()):
-        return Plan()
+        return VolumeGroupsPlan()
     planner = _Planner(state, wall_s)
     asking = (name for name, policy in state.volume_policies.items() if policy.needs_pool)
     for name in sorted({*asking, *state.group_by_volume}):
         with catch_and_report(f"volume {name}"):
             planner.plan_volume(name)
-            planner.plan_companions(name)
-    planner.merge_outages()
+            planner.plan_co_mounted_volumes(name)
+    planner.merge_outage_alerts()
     return planner.plan
 
 
@@ -134,26 +138,26 @@ class _Planner:
         self._state = state
         self._wall_s = wall_s
         self._layout = MountLayout(state)
-        self._replace_after_s = section_of(state.settings, VolumeSettings).replace_after_s
+        self._replace_after_s = read_settings_section(state.settings, VolumeSettings).replace_after_s
         self._load = Counter(node_id for group in state.volume_groups.values() for node_id in group.mirror_ids)
         self._seen: set[str] = set()
         self._outages: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
         """The mirrors that are down, by namespace and then by the name of a volume that represents the group."""
-        self.plan = Plan()
+        self.plan = VolumeGroupsPlan()
 
-    def plan_companions(self, volume: str) -> None:
+    def plan_co_mounted_volumes(self, volume: str) -> None:
         """If `volume` has no data yet, plan the volumes that are mounted together with it.
 
         The first container of an empty volume waits until its other volumes are in the storage pool.
         """
-        if not self._layout.list_together(volume):
-            for name in sorted(self._layout.get_companions(volume)):
+        if not self._layout.list_group_volumes(volume):
+            for name in sorted(self._layout.get_co_mounted_volumes(volume)):
                 self.plan_volume(name)
 
     def plan_volume(self, volume: str) -> None:
         if volume in self._seen:
             return
-        sets, before = self._gather(volume)
+        sets, before = self._collect_related_groups(volume)
         if not sets:
             return
         state, writer = self._state, str(self._state.volumes[volume].node_id)
@@ -164,7 +168,7 @@ class _Planner:
         if moving := next((group for group in before if group.handover is not None), None):
             # Leave the group unchanged until the move ends, unless the move would separate an app's volumes.
             is_whole = all(set(names) <= moving.keys.keys() for names in sets) and len(before) == 1
-            hosts = self._layout.make_hosts(moving.volumes)
+            hosts = self._layout.make_host_evaluator(moving.volumes)
             if cancel := handovers.plan_cancel(state, moving, hosts, is_whole=is_whole):
                 self.plan.commands.append(cancel)
                 return
@@ -175,12 +179,12 @@ class _Planner:
             self.plan.commands.append(ArrangeGroups(writer, replaced, tuple(plans)))
             return
         for group in before:
-            hosts = self._layout.make_hosts(group.volumes)
-            command, due_at_s = handovers.plan_begin(state, group, hosts, self._wall_s)
+            hosts = self._layout.make_host_evaluator(group.volumes)
+            command, due_at_s = handovers.plan_handover_start(state, group, hosts, self._wall_s)
             self.plan.commands += filter(None, (command, handovers.plan_capacity_update(state, group, hosts)))
             self.plan.due_at_s = min(self.plan.due_at_s, due_at_s)
 
-    def _gather(self, volume: str) -> tuple[list[tuple[str, ...]], list[VolumeGroup]]:
+    def _collect_related_groups(self, volume: str) -> tuple[list[tuple[str, ...]], list[VolumeGroup]]:
         """Return the desired volume sets and the existing groups that must be replanned together with `volume`."""
         sets: set[tuple[str, ...]] = set()
         groups: dict[str, VolumeGroup] = {}
@@ -190,7 +194,7 @@ class _Planner:
             if name in self._seen:
                 continue
             self._seen.add(name)
-            if together := self._layout.list_together(name):
+            if together := self._layout.list_group_volumes(name):
                 sets.add(together)
                 waiting += together
             if (group := find_group(self._state, name)) is not None:
@@ -212,17 +216,17 @@ class _Planner:
             self._record_delayed_growth(policy)
         if obstacle and not former:
             return None
-        hosts = self._layout.make_hosts(volumes)
+        hosts = self._layout.make_host_evaluator(volumes)
         mirrors = self._choose_mirrors(writer, policy.copies - 1, former, hosts)
         if handover is not None and handover.to not in (writer, *mirrors):
             mirrors.append(handover.to)
         if not obstacle:
             self._check_shortage(policy, mirrors, former)
-        if not mirrors and handover is None and (obstacle or not to_adopt) and not self._has_recent_failure(former):
+        if not mirrors and handover is None and (obstacle or not to_adopt) and not self._has_recent_failed_move(former):
             return None
         return GroupPlan(volumes, tuple(sorted(mirrors)), self._explain_unfenced(policy, volumes, mirrors, hosts))
 
-    def _has_recent_failure(self, former: Sequence[VolumeGroup]) -> bool:
+    def _has_recent_failed_move(self, former: Sequence[VolumeGroup]) -> bool:
         """Return whether a move failed so recently that a waiting client may still want to read the reason."""
         until_s = max((group.setback.at_s + handovers.RETRY_S for group in former if group.setback), default=0.0)
         if until_s > self._wall_s:
@@ -230,7 +234,7 @@ class _Planner:
         return until_s > self._wall_s
 
     def _explain_blocker(self, volumes: Sequence[str], writer: str, *, needs_move: bool) -> str:
-        places = {name: len(self._state.get_members(lookups.LIVE_COPIES_BY_VOLUME, name)) for name in volumes}
+        places = {name: len(self._state.get_indexed_keys(lookups.LIVE_COPIES_BY_VOLUME, name)) for name in volumes}
         if shared := next((name for name in volumes if places[name] > 1), None):
             return f"each node of a global app has its own data in volume {short(shared)}"
         if needs_move and not can_have_pool(self._state, writer):
@@ -258,7 +262,9 @@ class _Planner:
             is_new, is_unfit = node.id not in current, bool(hosts.explain_unfit(node))
             return harms_database, neighbours, not is_up, is_new, is_unfit, is_foreign, self._load[node.id]
 
-        staying = [nodes[each] for each in present if self._may_stay(nodes[each]) and hosts.may_hold(nodes[each])]
+        staying = [
+            nodes[each] for each in present if self._may_keep_mirror(nodes[each]) and hosts.may_hold(nodes[each])
+        ]
         while staying and len(chosen) < wanted:
             staying.remove(best := min(staying, key=rank))
             chosen.append(best.id)
@@ -274,7 +280,7 @@ class _Planner:
         leaving = [] if is_complete else [each for each in present if is_member(self._state, each)]
         return list(dict.fromkeys((*chosen, *leaving)))
 
-    def _may_stay(self, node: Node) -> bool:
+    def _may_keep_mirror(self, node: Node) -> bool:
         if node.status is NodeStatus.LOST:
             until_s = node.status_since_s + self._replace_after_s
             if until_s > self._wall_s:
@@ -293,7 +299,7 @@ class _Planner:
             if away:
                 self._outages[self._state.volumes[policy.volume].namespace][policy.volume] = away
 
-    def merge_outages(self) -> None:
+    def merge_outage_alerts(self) -> None:
         """Merge the shortages caused by unreachable mirrors into at most one per namespace."""
         for namespace, down in self._outages.items():
             names, has_other_alert = sorted(down), has_single_reachable_copy(self._state, namespace)
@@ -305,7 +311,7 @@ class _Planner:
                 continue
             # Keep the existing alert's subject. Groups fail over one by one, and a new subject would notify receivers
             # again.
-            subject = max(names, key=lambda name: AlertKind.COPY_MISSING.id_of(name) in self._state.alerts)
+            subject = max(names, key=lambda name: AlertKind.COPY_MISSING.get_lifecycle_id(name) in self._state.alerts)
             more = f" and {len(names) - _MAX_LISTED_VOLUMES} more" if names[_MAX_LISTED_VOLUMES:] else ""
             nodes = sorted({node_id for away in down.values() for node_id in away})
             self.plan.shortages[subject] = (

@@ -15,13 +15,13 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node
 from consensus.model.volume_group import MIN_NODES_TO_FENCE
-from consensus.queries.volumes.volume_groups import count_pool_hosts, find_zone, has_pools_for_failover, may_add_replica
-from consensus.replica.background_proposals import try_command
+from consensus.queries.volumes.volume_groups import count_pool_hosts, find_zone, has_pools_for_failover, may_add_mirror
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
 from consensus.store.state import State
-from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.leading import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.volumes.groups import MountLayout
 from hivemind.orchestrator.volumes.hosts import HostEvaluator
@@ -53,11 +53,11 @@ class ReplicaGrowth:
         """Earliest time of the next attempt, keyed by the volume and the set of nodes that were tried."""
 
     async def run(self) -> None:
-        await while_leading(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._lead())
 
     async def _lead(self) -> None:
         while True:
-            is_needed = bool(_list_waiting(self._fsm.state))
+            is_needed = bool(_list_awaiting_mirror(self._fsm.state))
             further = ("nodes", "live_copies", "volume_groups") if is_needed else ()
             tables = self._fsm.state.select("volume_policies", "storage_pools", *further)
             await self.grow()
@@ -68,24 +68,24 @@ class ReplicaGrowth:
     async def grow(self) -> None:
         """Add a mirror to each eligible volume, or record why that is not possible."""
         self._retry_at_s = {key: at_s for key, at_s in self._retry_at_s.items() if at_s > trio.current_time()}
-        for name in _list_waiting(self._fsm.state):
+        for name in _list_awaiting_mirror(self._fsm.state):
             await trio.lowlevel.checkpoint()
             with catch_and_report(f"volume {name}"):
-                problem = await self._try_adding(self._fsm.state, name)
+                problem = await self._try_add_mirror(self._fsm.state, name)
                 policy = self._fsm.state.volume_policies.get(name)
                 if policy is not None and problem is not None and problem != policy.growth_problem:
-                    await try_command(self._proposer, DelayReplica(name, problem))
+                    await try_propose(self._proposer, DelayReplica(name, problem))
 
-    async def _try_adding(self, state: State, name: str) -> str | None:
+    async def _try_add_mirror(self, state: State, name: str) -> str | None:
         """Try to add a mirror to the volume, and return the problem to show to users.
 
         Return "" if there is no problem, and None if the decision has to wait.
         """
         layout = MountLayout(state)
-        volumes = layout.list_together(name) if name in state.volumes else ()
-        if volumes[:1] != (name,) or not may_add_replica(state, volumes):
+        volumes = layout.list_group_volumes(name) if name in state.volumes else ()
+        if volumes[:1] != (name,) or not may_add_mirror(state, volumes):
             return ""
-        volume, hosts = state.volumes[name], layout.make_hosts(volumes)
+        volume, hosts = state.volumes[name], layout.make_host_evaluator(volumes)
         if count_pool_hosts(state, volume.namespace) < MIN_NODES_TO_FENCE or hosts.explain_pinned():
             return ""
         ready = {key: node for key, node in sorted(state.nodes.items()) if node.schedulable}
@@ -130,8 +130,8 @@ class ReplicaGrowth:
                 ranked.append((harms_database, find_zone(node) == find_zone(writer), is_foreign, -free, node.id))
         if not ranked:
             return problem
-        return (await try_command(self._proposer, AddReplica(volumes, writer.id, min(ranked)[-1]))).problem
+        return (await try_propose(self._proposer, AddReplica(volumes, writer.id, min(ranked)[-1]))).problem
 
 
-def _list_waiting(state: State) -> list[str]:
+def _list_awaiting_mirror(state: State) -> list[str]:
     return state.find(lookups.GROWING_POLICIES, "") if has_pools_for_failover(state) else []

@@ -16,7 +16,7 @@ from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.nodes.drain import count_available
+from consensus.queries.nodes.drain import count_serving_replicas
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.volume_groups import (
     belongs_in_pool,
@@ -24,11 +24,11 @@ from consensus.queries.volumes.volume_groups import (
     is_damaged,
     is_in_pool,
     list_group_tasks,
-    list_placed_users,
+    list_placed_group_tasks,
     list_task_groups,
     merge_policies,
 )
-from consensus.queries.volumes.volume_moves import follows_drain
+from consensus.queries.volumes.volume_moves import moves_on_drain
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.hosts import HostEvaluator
 
@@ -37,7 +37,7 @@ RETRY_S = 60.0
 _POLL_S = 2.0
 
 
-def plan_begin(
+def plan_handover_start(
     state: State, group: VolumeGroup, hosts: HostEvaluator, wall_s: float
 ) -> tuple[BeginHandover | DelayHandover | None, float]:
     """Return the command that starts a needed handover, if any, and the Unix time at which to check again.
@@ -60,7 +60,7 @@ def plan_begin(
         options = [BeginHandover(first, writer.id, "pool")] if is_due else []
     elif has_copies and is_leaving:
         targets = list_targets(state, group, hosts)
-        if problem := explain_unavailable(state, group) if targets else _explain_no_target(state, group, hosts):
+        if problem := explain_min_available_block(state, group) if targets else _explain_no_target(state, group, hosts):
             is_known = setback is not None and (setback.to, setback.problem) == ("", problem)
             # Poll, because replica health and node capacity change without triggering a new plan.
             return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _POLL_S
@@ -77,7 +77,7 @@ def plan_begin(
 
 def _lacks_capacity_after_failover(state: State, group: VolumeGroup, hosts: HostEvaluator) -> bool:
     """Return whether a failover promoted a node that has the data but cannot start the group's apps."""
-    if group.promotion is None or group.promotion.node_id != group.writer or list_placed_users(state, group):
+    if group.promotion is None or group.promotion.node_id != group.writer or list_placed_group_tasks(state, group):
         return False
     writer = state.nodes[group.writer]
     is_awaited = any(task.wanted and task.node_id is None and not task.run for task in list_group_tasks(state, group))
@@ -133,7 +133,7 @@ def _explain_no_target(state: State, group: VolumeGroup, hosts: HostEvaluator) -
     return next(reasons, "no other schedulable node supports a storage pool and can run its apps")
 
 
-def explain_unavailable(state: State, group: VolumeGroup) -> str:
+def explain_min_available_block(state: State, group: VolumeGroup) -> str:
     """Return why an app's `min_available` forbids stopping the group's replicas now, or "" if none does."""
     serving = [task for task in list_group_tasks(state, group) if task.wanted and state.serves(task)]
     for name in sorted({task.app for task in serving}):
@@ -145,9 +145,9 @@ def explain_unavailable(state: State, group: VolumeGroup) -> str:
             for task in state.list_app_tasks(name)
             if task.wanted
             and state.serves(task)
-            and any(_stops_no_later(state, other, group) for other in list_task_groups(state, task))
+            and any(_stops_before_or_with(state, other, group) for other in list_task_groups(state, task))
         }
-        if count_available(state, app) - len(stopping) < app.spec.min_available_count:
+        if count_serving_replicas(state, app) - len(stopping) < app.spec.min_available_count:
             return (
                 f"the move would leave app {short(name)} with fewer replicas than its min_available"
                 f" ({app.spec.min_available}); `hivemind volume move` moves it anyway"
@@ -155,7 +155,7 @@ def explain_unavailable(state: State, group: VolumeGroup) -> str:
     return ""
 
 
-def _stops_no_later(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
+def _stops_before_or_with(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
     """Return whether the apps of `other` stop before, or together with, the apps of `group`.
 
     One plan may start several handovers, so groups that wait for a drain are ordered by id.
@@ -164,7 +164,7 @@ def _stops_no_later(state: State, other: VolumeGroup, group: VolumeGroup) -> boo
         return True
     writer = state.nodes.get(other.writer)
     is_leaving = writer is not None and (writer.draining or writer.evacuated)
-    return other.id < group.id and is_leaving and follows_drain(state, other)
+    return other.id < group.id and is_leaving and moves_on_drain(state, other)
 
 
 def plan_cancel(state: State, group: VolumeGroup, hosts: HostEvaluator, *, is_whole: bool) -> CancelHandover | None:

@@ -5,34 +5,34 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import cast
 
-from consensus.model.affinity import Term, parse_affinity
+from consensus.model.affinity import AffinityTerm, parse_affinity
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.namespace import short
 from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.network.isolation_needs import needs_isolation
 from consensus.queries.security.confinement import is_confined
 from consensus.queries.volumes.architectures import has_database, has_different_architecture
 from consensus.queries.volumes.volume_groups import can_have_pool, explain_per_node_data
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache, millis
-from hivemind.orchestrator.scheduler.demand import Demand, find_guard, taken_ports
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedCache, to_millicores
+from hivemind.orchestrator.scheduler.demand import Demand, find_network_restriction, taken_ports
 from hivemind.orchestrator.scheduler.filters import (
-    BelongsTo,
     Filter,
     HasCpu,
     HasMemory,
     MatchesAffinity,
-    RunsImage,
+    MatchesTenant,
+    SupportsImageArchitecture,
     UnreadableAffinity,
     Untainted,
-    static_filters,
+    make_static_filters,
 )
 
-_DATA_FILTERS = (Untainted, BelongsTo, RunsImage, MatchesAffinity, UnreadableAffinity)
+_DATA_FILTERS = (Untainted, MatchesTenant, SupportsImageArchitecture, MatchesAffinity, UnreadableAffinity)
 """Scheduler filters that also apply to an app's data.
 
 They express permanent constraints, such as the country in which the app must run.
@@ -48,8 +48,8 @@ class HostEvaluator:
         self._state = state
         self._volumes = volumes
         self._reserved = reserved
-        self._settings = section_of(state.settings, SchedulerSettings)
-        self._tenant = state.find_node_tenant(state.volumes[min(volumes)].namespace)
+        self._settings = read_settings_section(state.settings, SchedulerSettings)
+        self._tenant = state.find_required_tenant_label(state.volumes[min(volumes)].namespace)
         by_owner: dict[str, AppSpec] = {}
         for spec in specs:
             by_owner.setdefault(spec.name, spec.task_spec if isinstance(spec, JobSpec) else cast(AppSpec, spec))
@@ -107,19 +107,21 @@ class HostEvaluator:
                 rules = [*rules, HasCpu(resources.cpu), HasMemory(resources.memory_bytes)]
             if reason := self._explain_rejection(candidate, spec, rules):
                 return f"{short(spec.name)} cannot run on node {node.id}: {reason}"
-            for _ in range(0 if app is None else min(spec.replicas, 1) if spec.has_own_volumes else spec.replicas):
-                candidate.take(millis(spec.all_resources.cpu), spec.all_resources.memory_bytes)
+            for _ in range(
+                0 if app is None else min(spec.replicas, 1) if spec.has_per_replica_volumes else spec.replicas
+            ):
+                candidate.take(to_millicores(spec.all_resources.cpu), spec.all_resources.memory_bytes)
         return ""
 
-    def _explain_rejection(self, candidate: Candidate, spec: AppSpec, rules: Sequence[Filter]) -> str:
+    def _explain_rejection(self, candidate: CandidateNode, spec: AppSpec, rules: Sequence[Filter]) -> str:
         for mount in spec.all_volumes:
             volume = self._state.volumes.get(mount.name)
             if volume is not None and volume.type == "hostpath" and volume.node_id not in (None, candidate.node.id):
                 return f"its volume {short(volume.name)} is a directory of node {volume.node_id}"
         return next((rule.explain(1).removeprefix("1 ") for rule in rules if not rule.check(candidate)), "")
 
-    def _make_candidate(self, node: Node) -> Candidate:
-        return Candidate(node, self._reserved.of(self._state, node.id), self._settings)
+    def _make_candidate(self, node: Node) -> CandidateNode:
+        return CandidateNode(node, self._reserved.of(self._state, node.id), self._settings)
 
 
 def _list_filters(state: State, spec: AppSpec) -> list[Filter]:
@@ -127,14 +129,14 @@ def _list_filters(state: State, spec: AppSpec) -> list[Filter]:
         spec,
         frozenset(),
         taken_ports=taken_ports(state),
-        tenant=state.find_node_tenant(spec.namespace),
-        guard=find_guard(state, spec.name, spec),
+        tenant=state.find_required_tenant_label(spec.namespace),
+        guard=find_network_restriction(state, spec.name, spec),
         restricted=needs_isolation(state, spec.name, spec),
         confined=is_confined(state, spec.name),
     )
-    terms: Sequence[Term] | str
+    terms: Sequence[AffinityTerm] | str
     try:
         terms = parse_affinity(demand.node_affinity)
     except ValueError as error:
         terms = str(error)
-    return static_filters(demand, terms)
+    return make_static_filters(demand, terms)

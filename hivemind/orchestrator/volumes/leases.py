@@ -33,7 +33,7 @@ class Leases:
         self._low_since_s: dict[str, dict[str, float]] = {}
         """The time since which the lag has been within `max_loss`, by group and then by mirror."""
 
-    def choose_bounds(
+    def choose_lag_bounds(
         self, state: State, group: VolumeGroup, lags: Mapping[str, float], now_s: float
     ) -> dict[str, float]:
         """Return the `lag_bounds` to commit before the group's writer, which reports `lags`, is granted a lease."""
@@ -62,7 +62,7 @@ class Leases:
                 self._granted_s[name] = now_s
         return granted
 
-    def forget_deleted(self, state: State) -> None:
+    def drop_deleted_app_history(self, state: State) -> None:
         self._granted_s = {name: at_s for name, at_s in self._granted_s.items() if name in state.volumes}
         self._low_since_s = {key: each for key, each in self._low_since_s.items() if key in state.volume_groups}
 
@@ -71,7 +71,7 @@ class Leases:
 
         If fencing is active for the group, the traffic of the writer's containers is blocked by then.
         """
-        return max(self._find_last_s(group), self._began_s) + group.lease_s * CLOCK_RATIO
+        return max(self._find_last_grant_s(group), self._began_s) + group.lease_s * CLOCK_RATIO
 
     def compute_last_alive_s(self, group: VolumeGroup) -> float:
         """Return the latest time at which a dead writer can still have been serving.
@@ -80,7 +80,7 @@ class Leases:
         """
         if group.long_lease_s:
             return self.compute_end_s(group)
-        return max(self._find_last_s(group) + RENEW_S, self._began_s)
+        return max(self._find_last_grant_s(group) + RENEW_S, self._began_s)
 
-    def _find_last_s(self, group: VolumeGroup) -> float:
+    def _find_last_grant_s(self, group: VolumeGroup) -> float:
         return max(self._granted_s.get(name, float("-inf")) for name in group.keys)

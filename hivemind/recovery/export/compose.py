@@ -16,14 +16,14 @@ from msgspec import Struct
 
 from consensus.model import secret_references
 from consensus.model.app_spec import AppSpec
-from consensus.model.data_mounts import mounted
+from consensus.model.data_mounts import list_secret_and_config_mounts
 from consensus.model.image import pinned
 from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
-from consensus.model.namespace import name_from, short
+from consensus.model.namespace import make_valid_name, short
 from consensus.model.quantity import memory_bytes
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_contents import StackContents
-from runtime.tasks.container_spec import command_line
+from runtime.tasks.container_spec import resolve_command_and_args
 
 Container = AppSpec | SideContainer
 Service = dict[str, Any]
@@ -96,12 +96,12 @@ class ComposeProject:
         taken = {port.host_port for spec in specs.values() for port in spec.ports}
         self._free_ports = (port for port in count(_FIRST_PORT) if port not in taken)
         for key, spec in specs.items():
-            self._add_workload(key, spec.of_slot(1))
+            self._add_workload(key, spec.resolve_for_replica(1))
             if key not in self._started:
                 schedule = f"; its schedule was {jobs[key].schedule}" if key in jobs and jobs[key].schedule else ""
                 self.notes.append(f"{key}: runs only with `docker compose run {key}`{schedule}.")
         document = {"name": name, "services": self._services, "networks": self._networks, "volumes": self._volumes}
-        self.document = _escape(_drop_empty(document))
+        self.document = _escape_dollar_signs(_drop_empty(document))
 
     def _add_workload(self, name: str, spec: AppSpec) -> None:
         is_started, after = name in self._started, self._translate_dependencies(name, spec)
@@ -145,13 +145,13 @@ class ComposeProject:
 
     def _translate_ports(self, name: str, spec: AppSpec) -> list[Service]:
         ports = [
-            _describe_port(each.container_port, each.host_port, each.host_address, each.protocol)
+            _make_port_mapping(each.container_port, each.host_port, each.host_address, each.protocol)
             for each in spec.ports
             if each.host_port is not None
         ]
         routed: dict[int, int] = {}
         for route in spec.routes:
-            if (port := spec.port_of(route)) is None:
+            if (port := spec.find_route_port(route)) is None:
                 self.notes.append(f"{name}: the redirect of {route.address} is not exported.")
                 continue
             # Publish on loopback only, because the route had TLS and may have required a login.
@@ -162,10 +162,10 @@ class ComposeProject:
         for each in spec.ports:
             if each.service_port not in (None, each.container_port):
                 self.notes.append(f"{name}: clients must use port {each.container_port}, not {each.service_port}.")
-        return ports + [_describe_port(port, published, "127.0.0.1", "tcp") for port, published in routed.items()]
+        return ports + [_make_port_mapping(port, published, "127.0.0.1", "tcp") for port, published in routed.items()]
 
     def _translate_container(self, name: str, app: str, spec: AppSpec, container: Container) -> Service:
-        variables, files = self._translate_data(name, container)
+        variables, files = self._translate_secrets_and_configs(name, container)
         known = {"id": app, "name": app, "app": app, "namespace": spec.namespace, "slot": "1"}
         facts = {key: known[fact] for key, fact in container.env_fields.items() if fact in known}
 
@@ -174,7 +174,7 @@ class ComposeProject:
 
         image = pinned(container.image, container.image_digest)
         service: Service = {"image": self._images.get(image, image)}
-        for key, words in zip(("entrypoint", "command"), command_line(container), strict=True):
+        for key, words in zip(("entrypoint", "command"), resolve_command_and_args(container), strict=True):
             if words is not None:
                 service[key] = [*map(expand, words)]
         given = _get_non_default_fields(container)
@@ -210,10 +210,10 @@ class ComposeProject:
             self.notes.append(f"{name}: gets access to the machine that runs it: {', '.join(access)}.")
         return service
 
-    def _translate_data(self, name: str, container: Container) -> tuple[dict[str, str], list[Service]]:
+    def _translate_secrets_and_configs(self, name: str, container: Container) -> tuple[dict[str, str], list[Service]]:
         """Return the environment variables and the mounts for a container's secrets and config files."""
         variables, mounts = {}, list[Service]()
-        for kind, mount in mounted(container):
+        for kind, mount in list_secret_and_config_mounts(container):
             saved = (self._contents.secrets if kind == "secret" else self._contents.configs).get(mount.name)
             if saved is None:
                 self.notes.append(f"{name}: {kind} {mount.name} is not in the backup.")
@@ -221,7 +221,7 @@ class ComposeProject:
                 variables[mount.env] = saved.get_value(mount.used_version).decode()
             else:
                 path = self._add_file(f"{kind}s/{name}", mount, saved.get_value(mount.used_version))
-                mounts.append(_describe_bind(f"./{path}", mount.path(kind), read_only=not mount.writable))
+                mounts.append(_make_bind_mount(f"./{path}", mount.path(kind), read_only=not mount.writable))
         return variables, mounts
 
     def _add_file(self, folder: str, mount: DataMount, content: bytes) -> str:
@@ -240,10 +240,10 @@ class ComposeProject:
         yield from map(self._translate_volume, (anonymous | named).values())
         yield from ({"type": "volume", "target": path} for path in container.anonymous_volumes if path not in used)
         for bind in container.binds:
-            yield _describe_bind(bind.host_path, bind.mount_path, read_only=bind.read_only)
+            yield _make_bind_mount(bind.host_path, bind.mount_path, read_only=bind.read_only)
         for scratch in container.scratch:
             if scratch.name is not None:
-                yield self._mount_empty(f"{app}-SCRATCH-{scratch.name}", scratch.mount_path)
+                yield self._mount_empty_volume(f"{app}-SCRATCH-{scratch.name}", scratch.mount_path)
             elif not scratch.memory:
                 yield {"type": "volume", "target": scratch.mount_path}
 
@@ -252,16 +252,16 @@ class ComposeProject:
         read_only = mount.read_only or (volume is not None and volume.is_read_only)
         if mount.name in self._filled:
             self.sub_paths += [(mount.name, mount.sub_path)] if mount.sub_path else []
-            return _describe_bind(f"./{VOLUMES}/{mount.name}{below}", mount.mount_path, read_only=read_only)
+            return _make_bind_mount(f"./{VOLUMES}/{mount.name}{below}", mount.mount_path, read_only=read_only)
         if volume is not None and volume.type == "hostpath":
-            return _describe_bind(f"/{(volume.path or '').strip('/')}{below}", mount.mount_path, read_only=read_only)
+            return _make_bind_mount(f"/{(volume.path or '').strip('/')}{below}", mount.mount_path, read_only=read_only)
         if volume is not None and volume.type == "ephemeral":
             return {"type": "tmpfs", "target": mount.mount_path}
         # Docker cannot mount a subpath of an empty volume, so each subpath becomes its own volume.
-        empty = self._mount_empty(name_from(mount.name + below), mount.mount_path)
+        empty = self._mount_empty_volume(make_valid_name(mount.name + below), mount.mount_path)
         return empty | _drop_empty({"read_only": read_only})
 
-    def _mount_empty(self, name: str, target: str) -> Service:
+    def _mount_empty_volume(self, name: str, target: str) -> Service:
         self._volumes[name] = {}
         return {"type": "volume", "source": name, "target": target}
 
@@ -284,11 +284,11 @@ def _get_non_default_fields(container: Container) -> dict[str, Any]:
     return {key: value for key, value in msgspec.structs.asdict(container).items() if value != getattr(default, key)}
 
 
-def _describe_bind(source: str, target: str, *, read_only: bool) -> Service:
+def _make_bind_mount(source: str, target: str, *, read_only: bool) -> Service:
     return _drop_empty({"type": "bind", "source": source, "target": target, "read_only": read_only})
 
 
-def _describe_port(target: int, published: int, address: str | None, protocol: str) -> Service:
+def _make_port_mapping(target: int, published: int, address: str | None, protocol: str) -> Service:
     return _drop_empty({"target": target, "published": str(published), "host_ip": address, "protocol": protocol})
 
 
@@ -308,10 +308,10 @@ def _drop_empty(values: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in values.items() if value}
 
 
-def _escape(value: Any) -> Any:
+def _escape_dollar_signs(value: Any) -> Any:
     """Recursively escape ``$``, because Compose would replace ``$NAME`` with a variable from the user's shell."""
     if isinstance(value, dict):
-        return {key: _escape(each) for key, each in value.items()}
+        return {key: _escape_dollar_signs(each) for key, each in value.items()}
     if isinstance(value, list):
-        return [*map(_escape, value)]
+        return [*map(_escape_dollar_signs, value)]
     return value.replace("$", "$$") if isinstance(value, str) else value

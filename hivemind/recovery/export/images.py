@@ -15,7 +15,7 @@ from hivemind.recovery.export.point import Write
 from runtime.backups.image_archives import MANIFEST, encode_manifest
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobs
-from runtime.backups.repository.names import name_blob
+from runtime.backups.repository.names import make_blob_name
 from runtime.backups.repository.repository import Repository
 from runtime.registry.manifests import Manifest, ManifestInvalid, parse_manifest
 
@@ -74,7 +74,7 @@ class StoredImages:
         `by_tag` maps each tag to the digests of its config and its layers.
         """
         for digest in {digest for digests in by_tag.values() for digest in digests}:
-            with create_file(folder / name_blob(digest)) as write:
+            with create_file(folder / make_blob_name(digest)) as write:
                 await self.copy(digest, write)
         with create_file(folder / MANIFEST) as write:
             write(encode_manifest(by_tag.items()))

@@ -19,7 +19,7 @@ from runtime.volumes.results import ArchiveRefused, VolumeError
 
 
 class Passphrase:
-    """The variants of the user's passphrase to try, from `list_passphrases`.
+    """The variants of the user's passphrase to try, from `list_passphrase_candidates`.
 
     Empty if no passphrase file was given.
     """

@@ -16,7 +16,7 @@ class ExportError(Exception):
     """A backup export failed. The message is meant for the user."""
 
 
-class Summary(Struct, frozen=True, kw_only=True):
+class PointSummary(Struct, frozen=True, kw_only=True):
     """A summary of a recovery point, derived from the object names in its location.
 
     Attributes:
@@ -44,7 +44,7 @@ class FileMetadata(Struct, frozen=True):
     mtime_ns: int | None = None
 
 
-class Point(ABC):
+class ExportablePoint(ABC):
     """A recovery point that can be verified and exported.
 
     Methods raise ExportError, or OSError when writing output.
@@ -62,7 +62,7 @@ class Point(ABC):
             recovery point.
     """
 
-    summary: Summary
+    summary: PointSummary
     doubt = ""
     is_automatic = True
     describe_alternatives: Callable[[], str] | None = None

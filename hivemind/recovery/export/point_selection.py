@@ -11,17 +11,17 @@ from pathlib import Path
 import trio
 
 from consensus.model.namespace import flatten_reference
-from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, parse_selector_cutoff
 from hivemind.recovery.export.location import Passphrase, translate_read_errors
-from hivemind.recovery.export.point import ExportError, Point, Summary
+from hivemind.recovery.export.point import ExportablePoint, ExportError, PointSummary
 from hivemind.recovery.export.stacks import StackPoint
-from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled
+from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled_backup
 from hivemind.recovery.export.wal import WAL, WalPoint
-from runtime.backups.clusters.choice import read_choice
+from runtime.backups.clusters.choice import read_cluster_choice
 from runtime.backups.clusters.incarnations import format_time
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.manifests import PointListing
-from runtime.backups.repository.names import name_base
+from runtime.backups.repository.names import make_base_backup_name
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.sealed_store import SealedStore
 from runtime.databases.catalog import Catalog, parse_damage, parse_entry
@@ -32,7 +32,7 @@ from runtime.volumes.backups.increments import DATA_FOLDER
 from runtime.volumes.backups.location import DirectoryLocation, Location
 from runtime.volumes.backups.names import (
     BackupName,
-    explain_ambiguity,
+    explain_ambiguous_restore,
     list_restore_candidates,
     measure_backups,
     parse_name,
@@ -47,7 +47,7 @@ _MAX_UNIX_TIME_S = 253_402_300_799
 
 async def find_points(
     location: Location, passphrase: Passphrase, name: str | None = None
-) -> tuple[list[Point], list[str]]:
+) -> tuple[list[ExportablePoint], list[str]]:
     """Return the recovery points of `name` (default: all), and errors for folders that cannot be listed.
 
     For each name, its default recovery point comes first. Raises ExportError.
@@ -56,32 +56,34 @@ async def find_points(
         folders = ["", *sorted(filter(None, await location.open().list_folders()))]
     except StoreError as error:
         raise ExportError(str(error)) from error
-    points, problems = list[Point](), list[str]()
+    points, problems = list[ExportablePoint](), list[str]()
     try:
         if (repository := await passphrase.unlock(location)) is not None:
             listing = await repository.list_points(name)
-            points, problems = await _find_in_repository(repository, listing, passphrase), listing.problems
+            points, problems = await _find_points_in_repository(repository, listing, passphrase), listing.problems
     except StoreError as error:
         problems.append(str(error))
     for folder in folders:
         if name is None or flatten_reference(name) == (folder or location.name):
             try:
-                points += await _find_in_folder(location, folder, passphrase)
+                points += await _find_points_in_folder(location, folder, passphrase)
             except StoreError as error:
                 problems.append(str(error))
     return points, problems
 
 
-async def _find_in_repository(repository: Repository, listing: PointListing, passphrase: Passphrase) -> list[Point]:
-    found: list[Point] = []
-    choice = await read_choice(repository, listing.points)
+async def _find_points_in_repository(
+    repository: Repository, listing: PointListing, passphrase: Passphrase
+) -> list[ExportablePoint]:
+    found: list[ExportablePoint] = []
+    choice = await read_cluster_choice(repository, listing.points)
     for stack in sorted({each.name for each in listing.points}):
         points = [each for each in listing.points if each.name == stack]
         meant = choice.select(points)
         damaged = (await repository.list_points(stack)).damaged if listing.damaged else {}
-        doubt, meant_ids = _explain_stack_doubt(PointListing(meant, damaged)), {each.id for each in meant}
+        doubt, meant_ids = _explain_no_default_point(PointListing(meant, damaged)), {each.id for each in meant}
         wal = {
-            cluster: await _find_stack_wal(
+            cluster: await _find_stack_wal_points(
                 repository, [each for each in points if each.incarnation == cluster], passphrase
             )
             for cluster in dict.fromkeys(each.incarnation for each in points)
@@ -107,7 +109,7 @@ def _describe_newer_commits(point: RecoveryPoint, wal: Sequence[WalPoint]) -> st
     )
 
 
-def _explain_stack_doubt(listing: PointListing) -> str:
+def _explain_no_default_point(listing: PointListing) -> str:
     """Return why the newest point of one stack should not be chosen by default, or ""."""
     writers = [key for key, _ in groupby(each.incarnation for each in listing.points)]
     if len(writers) > len(set(writers)):
@@ -121,7 +123,7 @@ def _explain_stack_doubt(listing: PointListing) -> str:
     return ""
 
 
-async def _find_stack_wal(
+async def _find_stack_wal_points(
     repository: Repository, points: Sequence[RecoveryPoint], passphrase: Passphrase
 ) -> list[WalPoint]:
     """Find the WAL recovery points based on `points`, which must all belong to one stack of one cluster."""
@@ -130,13 +132,13 @@ async def _find_stack_wal(
     for volume in await open_folder().list_folders():
         bases = [(point, entry) for point in points for entry in point.volumes if entry.name == volume]
         backups = {point.id: StackPoint(repository, point).open_volume(entry) for point, entry in bases}
-        store, names = open_folder(volume), [name_base(*each) for each in bases]
-        found += _find_wal(store, await store.list_sizes(), names, backups, passphrase)
+        store, names = open_folder(volume), [make_base_backup_name(*each) for each in bases]
+        found += _list_wal_points(store, await store.list_sizes(), names, backups, passphrase)
     return found
 
 
-async def _find_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[Point]:
-    sizes = await _list_sizes(location.open(folder))
+async def _find_points_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[ExportablePoint]:
+    sizes = await _list_object_sizes(location.open(folder))
     volumes = {name.volume for text in sizes if (name := parse_name(text)) is not None}
     by_volume = sorted(
         (select_volume_backups(volume, sizes) for volume in volumes), key=lambda names: -names[0].began_s
@@ -146,11 +148,11 @@ async def _find_in_folder(location: Location, folder: str, passphrase: Passphras
     schedule, _, namespace = (folder or location.name).partition("-IN-")
     title = f"{namespace}/{schedule}" if namespace else schedule
     names = [name for of_volume in by_volume for name in of_volume]
-    data = await _list_sizes(location.open(folder, DATA_FOLDER)) if any(name.base for name in names) else {}
+    data = await _list_object_sizes(location.open(folder, DATA_FOLDER)) if any(name.base for name in names) else {}
     stored, points = measure_backups(names, sizes, data), dict[str, DumpPoint | FilesPoint]()
     for name, each in zip(names, stored, strict=True):
         kind = f"{name.dump} dump" if name.dump else "files"
-        summary = Summary(
+        summary = PointSummary(
             name=title,
             kind=kind,
             point=name.text,
@@ -159,18 +161,18 @@ async def _find_in_folder(location: Location, folder: str, passphrase: Passphras
             size_bytes=each.total_bytes,
         )
         points[name.text] = (DumpPoint if name.dump else FilesPoint)(
-            summary, partial(read_scheduled, summary, location, folder, passphrase)
+            summary, partial(read_scheduled_backup, summary, location, folder, passphrase)
         )
-    points[names[0].text].doubt = explain_ambiguity(list_restore_candidates(stored, names[0].dump))
+    points[names[0].text].doubt = explain_ambiguous_restore(list_restore_candidates(stored, names[0].dump))
     wal = location.open(folder, WAL)
-    return [*points.values(), *_find_wal(wal, await _list_sizes(wal), names, points, passphrase)]
+    return [*points.values(), *_list_wal_points(wal, await _list_object_sizes(wal), names, points, passphrase)]
 
 
-def _find_wal(
+def _list_wal_points(
     store: BackupStore,
     sizes: Mapping[str, int],
     names: Sequence[BackupName],
-    backups: Mapping[str, Point],
+    backups: Mapping[str, ExportablePoint],
     passphrase: Passphrase,
 ) -> Iterator[WalPoint]:
     damaged = [each.entry for each in map(parse_damage, sizes) if each is not None]
@@ -179,7 +181,7 @@ def _find_wal(
     for chain in sorted(chains, key=lambda chain: -chain.until_ms):
         base, history = backups[chain.backup], chain.base.history
         if isinstance(base, FilesPoint) and chain.until_ms and chain.seconds[1] <= _MAX_UNIX_TIME_S:
-            summary = Summary(
+            summary = PointSummary(
                 name=base.summary.name,
                 kind="wal",
                 point=chain.base.name,
@@ -192,11 +194,11 @@ def _find_wal(
             yield WalPoint(summary, base, chain, forks, store, passphrase)
 
 
-async def _list_sizes(store: BackupStore) -> dict[str, int]:
+async def _list_object_sizes(store: BackupStore) -> dict[str, int]:
     return {each.name: each.size_bytes for each in await store.stored()}
 
 
-async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
+async def open_file_as_point(path: Path, passphrase: Passphrase) -> ExportablePoint:
     """Open a single backup file as a recovery point. Its kind is detected from its contents, not its name.
 
     Raises ExportError, OSError.
@@ -213,7 +215,7 @@ async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
         if encrypted := start.startswith(sealing.MAGIC):
             start = await read_start(await passphrase.match(store, path.name))
     is_dump = start.startswith(tuple(DUMP_MARKS.values()))
-    summary = Summary(
+    summary = PointSummary(
         name=path.name,
         kind="dump" if is_dump else "files",
         point=path.name,
@@ -221,17 +223,19 @@ async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
         encrypted=encrypted,
         size_bytes=status.st_size,
     )
-    return (DumpPoint if is_dump else FilesPoint)(summary, partial(read_scheduled, summary, location, "", passphrase))
+    return (DumpPoint if is_dump else FilesPoint)(
+        summary, partial(read_scheduled_backup, summary, location, "", passphrase)
+    )
 
 
-def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point]:
+def select_points(points: Sequence[ExportablePoint], wanted: str | None) -> Sequence[ExportablePoint]:
     """Filter recovery points by `wanted`: a kind, a full or partial ID, or a time.
 
     For a time, return each name's newest point at or before it. Raises ExportError if nothing matches.
     """
     if wanted is None:
         return points
-    if (limit_s := find_time_limit(wanted)) is not None:
+    if (limit_s := parse_selector_cutoff(wanted)) is not None:
         earlier = [each for each in points if each.is_automatic and each.summary.at_s <= limit_s]
         if not earlier:
             until = f" at or before {wanted}" if limit_s < math.inf else ""
@@ -243,7 +247,7 @@ def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point
     raise ExportError(f"--point: there is no recovery point {wanted!r}; without it, the command lists them")
 
 
-def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
+def choose_point(points: Sequence[ExportablePoint], wanted: str | None) -> ExportablePoint:
     """Return the single recovery point that `wanted` selects, by default the newest. Raises ExportError."""
     wanted = None if wanted == "latest" else wanted
     points = select_points(points, wanted)

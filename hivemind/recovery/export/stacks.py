@@ -20,20 +20,20 @@ from msgspec.structs import replace
 from consensus.model.architecture import architecture
 from consensus.model.cluster_image import tagged
 from consensus.model.image_pin import images_of
-from consensus.model.namespace import name_from, short
+from consensus.model.namespace import make_valid_name, short
 from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntry
 from consensus.model.stack_contents import StackContents, decode_contents
 from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFile
 from hivemind.recovery.export.images import StoredImages, list_blobs
 from hivemind.recovery.export.location import translate_read_errors
 from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
+from hivemind.recovery.export.point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
 from hivemind.recovery.export.restic_script import SCRIPT, build_script
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import CONTENTS_FILE, Repository
 from runtime.registry.manifests import Manifest
-from runtime.volumes.backups.commands import build_environment, build_preset_command
+from runtime.volumes.backups.commands import build_preset_command, build_preset_environment
 
 _DUMPS, _HOST_PATHS, _IMAGES, _LOAD_SCRIPT = "dumps", "host-paths", "images", "load.sh"
 _REGISTRY_IMAGES = "registry-images"
@@ -64,7 +64,7 @@ class _ExportPlan(Struct):
     sub_paths: list[tuple[str, str]] = []
 
 
-class _Dumper(yaml.SafeDumper):
+class _QuotingYamlDumper(yaml.SafeDumper):
     """A YAML dumper that also quotes strings that only YAML 1.2 reads as numbers, such as ``1e3`` and ``089``."""
 
     def represent_text(self, text: str) -> yaml.ScalarNode:
@@ -72,16 +72,16 @@ class _Dumper(yaml.SafeDumper):
         return self.represent_scalar("tag:yaml.org,2002:str", text, '"' if is_ambiguous else None)
 
 
-_Dumper.add_representer(str, _Dumper.represent_text)
+_QuotingYamlDumper.add_representer(str, _QuotingYamlDumper.represent_text)
 
 
-class StackPoint(Point):
+class StackPoint(ExportablePoint):
     damaged_files: dict[str, None]
 
     def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
         self._repository, self._point, self._images = repository, point, StoredImages(repository)
         self.is_automatic, self.damaged_files = point.complete, {}
-        self.summary = Summary(
+        self.summary = PointSummary(
             name=point.name,
             kind="stack" if point.complete else "incomplete stack",
             point=point.id,
@@ -103,7 +103,7 @@ class StackPoint(Point):
                 lost = list(error.paths)
                 raise
             finally:
-                folder = next(path for path, each in self._map_entries().items() if each == entry)
+                folder = next(path for path, each in self._map_paths_to_volumes().items() if each == entry)
                 self.damaged_files.update(dict.fromkeys(folder if entry.dump else f"{folder}/{each}" for each in lost))
 
         return DumpPoint(self.summary, read) if entry.dump else FilesPoint(self.summary, read, read)
@@ -117,7 +117,7 @@ class StackPoint(Point):
             await self._repository.check_for_restic(self._point)
             if self._point.project is not None:
                 project = replace(self._point, volumes=())
-                await self._repository.read_objects(project, await self._repository.list_objects(project))
+                await self._repository.verify_objects(project, await self._repository.list_objects(project))
 
     async def list_files(self, show: Callable[[str], object]) -> None:
         plan = await self._plan()
@@ -161,7 +161,7 @@ class StackPoint(Point):
             if plan.images:
                 with self._skip_damaged(plan, _IMAGES), create_directory(directory / _IMAGES) as images:
                     await self._images.save(plan.images, images)
-            if by_tag := {tagged(each.name): each.blobs for each in self._list_engine_images()}:
+            if by_tag := {tagged(each.name): each.blobs for each in self._list_saved_registry_images()}:
                 (directory / _REGISTRY_IMAGES).mkdir()
                 try:
                     await self._images.save(by_tag, directory / _REGISTRY_IMAGES)
@@ -197,7 +197,7 @@ class StackPoint(Point):
 
         The point's manifest need not be written yet.
         """
-        plan, entries = await self._plan(contents, loads_images=False), self._map_entries()
+        plan, entries = await self._plan(contents, loads_images=False), self._map_paths_to_volumes()
         notes = [f"restic does not have the image {tag}: build it again with this tag." for tag in plan.images]
         folders = sorted(plan.parts.keys() - entries.keys())
         notes += (f"restic does not have the folder {path}: copy it from the stack's source." for path in folders)
@@ -206,11 +206,11 @@ class StackPoint(Point):
         script = build_script(self._point, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
         return {path: file.content for path, file in plan.files.items()} | {SCRIPT: script}
 
-    def _list_engine_images(self) -> list[SavedImage]:
+    def _list_saved_registry_images(self) -> list[SavedImage]:
         """Return the saved registry images, with those for this machine's architecture last."""
         return sorted(self._point.engine_images, key=lambda each: each.architecture == architecture(platform.machine()))
 
-    def _map_entries(self) -> dict[str, VolumeEntry]:
+    def _map_paths_to_volumes(self) -> dict[str, VolumeEntry]:
         """Map export paths to the point's volumes.
 
         If a volume had separate data on each node, the first gets the plain name, and the others get an ``@node``
@@ -221,11 +221,11 @@ class StackPoint(Point):
             name = short(entry.name)
             path = f"{_DUMPS}/{name}.{_SUFFIXES.get(entry.dump, 'dump')}" if entry.dump else f"{VOLUMES}/{name}"
             path = f"{_HOST_PATHS}/{name}" if entry.host_path else path
-            entries[f"{path}@{name_from(entry.node)}" if path in entries else path] = entry
+            entries[f"{path}@{make_valid_name(entry.node)}" if path in entries else path] = entry
         return entries
 
     def _open_volumes(self) -> dict[str, FilesPoint | DumpPoint]:
-        return {path: self.open_volume(entry) for path, entry in self._map_entries().items()}
+        return {path: self.open_volume(entry) for path, entry in self._map_paths_to_volumes().items()}
 
     async def _plan(self, data: bytes | None = None, *, loads_images: bool = True) -> _ExportPlan:
         """Plan the export.
@@ -237,7 +237,7 @@ class StackPoint(Point):
         # of the original compose project.
         name = f"{re.sub('[^a-z0-9]+', '-', point.name)}-{point.id.partition('-')[2]}"
         notes = [f"Not in the backup: {what} ({why})." for what, why in point.uncovered.items()]
-        for path, each in self._map_entries().items():
+        for path, each in self._map_paths_to_volumes().items():
             if each.consistency == "live":
                 notes.append(f"{each.title[0].upper()}{each.title[1:]} was copied while in use.")
             if each.host_path:
@@ -258,7 +258,7 @@ class StackPoint(Point):
         plan.files = {"compose.yaml": ProjectFile(text.encode()), CONTENTS_FILE: ProjectFile(data), **project.files}
         plan.sub_paths = project.sub_paths
         steps = [f"tar -C {_IMAGES} -cf - . | docker load"] if plan.images and loads_images else []
-        if steps := [*steps, *self._add_load_steps(plan, contents)]:
+        if steps := [*steps, *self._plan_dump_load_commands(plan, contents)]:
             plan.files[_LOAD_SCRIPT] = ProjectFile(
                 "\n".join([_LOAD_SCRIPT_HEADER, *steps, "touch .loaded\n"]).encode(), 0o700
             )
@@ -279,7 +279,9 @@ class StackPoint(Point):
         tags: dict[str, str] = {}
         for image in sorted({image for spec in contents.workloads for image in images_of(spec)}):
             if (manifest := await find(image)) is not None:
-                tags[image] = f"{project}:{name_from(short(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
+                tags[image] = (
+                    f"{project}:{make_valid_name(short(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
+                )
                 plan.images[tags[image]] = list_blobs(manifest)
         for name, volume in contents.volumes.items():
             if volume.type == "folder" and (manifest := await find(volume.image)) is not None:
@@ -287,24 +289,24 @@ class StackPoint(Point):
                 plan.parts[f"{VOLUMES}/{name}"] = FilesPoint(self.summary, archive)
         return tags
 
-    def _add_load_steps(self, plan: _ExportPlan, contents: StackContents) -> Iterator[str]:
+    def _plan_dump_load_commands(self, plan: _ExportPlan, contents: StackContents) -> Iterator[str]:
         """Yield the shell commands that load the database dumps, and add the scripts that they need to `plan`."""
         loaded = set()
-        for path, entry in sorted(self._map_entries().items()):
+        for path, entry in sorted(self._map_paths_to_volumes().items()):
             if entry.dump not in _SUFFIXES or entry.app not in contents.apps or entry.app in loaded:
                 plan.notes += [f"{path} must be loaded manually."] if entry.dump else []
                 continue
             loaded.add(entry.app)
             script, app = f"{_DUMPS}/load-{entry.dump}.sh", shlex.quote(entry.app)
             plan.files[script] = ProjectFile(build_preset_command(entry.dump, "restore")[-1].encode())
-            variables = build_environment(entry.dump, contents.apps[entry.app])
+            variables = build_preset_environment(entry.dump, contents.apps[entry.app])
             flags = shlex.join(["-T", *(f"--env={key}={value}" for key, value in variables.items())])
             yield f"docker compose up -d {app}"
             yield f'docker compose exec {flags} {app} sh -c "$(cat {script})" <{shlex.quote(path)}'
 
 
 def _format_yaml(document: object) -> str:
-    return yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
+    return yaml.dump(document, Dumper=_QuotingYamlDumper, sort_keys=False, allow_unicode=True, width=1 << 30)
 
 
 def _write_file(path: Path, file: ProjectFile) -> None:

@@ -15,7 +15,7 @@ import trio
 
 from hivemind.recovery.export.location import Passphrase, translate_read_errors
 from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
+from hivemind.recovery.export.point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
 from runtime.volumes.archives.archive import (
     CHUNK_BYTES,
     PeekableReader,
@@ -25,7 +25,7 @@ from runtime.volumes.archives.archive import (
     translate_archive_errors,
     walk_archive,
 )
-from runtime.volumes.archives.tar_reader import find_time_ns
+from runtime.volumes.archives.tar_reader import get_member_mtime_ns
 from runtime.volumes.archives.tar_writer import XATTR_PAX_PREFIX
 from runtime.volumes.backups.dump_format import check_dump, unpack_dump
 from runtime.volumes.backups.encrypted_chunks import read_stored
@@ -40,8 +40,8 @@ _PRIVILEGED_ATTRIBUTES = (f"{XATTR_PAX_PREFIX}security.", f"{XATTR_PAX_PREFIX}tr
 
 
 @asynccontextmanager
-async def read_scheduled(
-    summary: Summary, location: Location, folder: str, passphrase: Passphrase
+async def read_scheduled_backup(
+    summary: PointSummary, location: Location, folder: str, passphrase: Passphrase
 ) -> AsyncIterator[AsyncIterator[bytes]]:
     """Yield the decrypted chunks of the backup `summary.point` in `folder`.
 
@@ -60,14 +60,14 @@ async def read_scheduled(
 _Opened = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
-class _StoredPoint(Point):
+class _StoredPoint(ExportablePoint):
     """A recovery point that is stored as one compressed stream.
 
     `read` opens the stream. `read_part` does the same, but may omit everything except the given path.
     """
 
     def __init__(
-        self, summary: Summary, read: Callable[[], _Opened], read_part: Callable[[str], _Opened] | None = None
+        self, summary: PointSummary, read: Callable[[], _Opened], read_part: Callable[[str], _Opened] | None = None
     ) -> None:
         self.summary, self._open, self._open_part = summary, read, read_part
 
@@ -120,16 +120,18 @@ class FilesPoint(_StoredPoint):
         await self._read(walk)
 
     async def copy_file(self, path: str, write: Write) -> FileMetadata:
-        member = await self._read(partial(_copy_member, path=normalize_path(path), write=write), normalize_path(path))
+        member = await self._read(
+            partial(_copy_tar_member, path=normalize_path(path), write=write), normalize_path(path)
+        )
         if member is not None and member.islnk():
             # A hard link's contents are stored under the file's first name, earlier in the stream, so read it again.
-            member = await self._read(partial(_copy_member, path=normalize_path(member.linkname), write=write))
+            member = await self._read(partial(_copy_tar_member, path=normalize_path(member.linkname), write=write))
         if member is None:
             raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
         if not member.isreg():
             kind = f"a link to {member.linkname!r}" if member.linkname else "a directory or a special file"
             raise ExportError(f"--file: expected a regular file, and {path!r} is {kind}")
-        return FileMetadata(member.mode, member.uid, member.gid, find_time_ns(member))
+        return FileMetadata(member.mode, member.uid, member.gid, get_member_mtime_ns(member))
 
     async def copy_all(self, write: Write) -> None:
         def copy(packed: IO[bytes]) -> None:
@@ -173,7 +175,7 @@ def normalize_path(path: str) -> str:
     return posixpath.normpath(f"/{path}").lstrip("/")
 
 
-def _copy_member(packed: IO[bytes], path: str, write: Write) -> tarfile.TarInfo | None:
+def _copy_tar_member(packed: IO[bytes], path: str, write: Write) -> tarfile.TarInfo | None:
     """Return the first archive member at `path`. If it is a regular file, pass its contents to `write`."""
     found = None
     with translate_archive_errors():

@@ -17,10 +17,10 @@ import trio
 
 from hivemind.recovery.export.location import Passphrase, translate_read_errors
 from hivemind.recovery.export.outputs import create_directory
-from hivemind.recovery.export.point import ExportError, FileMetadata, Point, Summary, Write
+from hivemind.recovery.export.point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
 from hivemind.recovery.export.volumes import FilesPoint
-from runtime.databases.catalog import BaseFacts, Chain, Chunk, Entry
-from runtime.databases.positions import Timeline, floor_to_segment, format_history, name_history, name_segment
+from runtime.databases.catalog import BaseFacts, Chunk, Entry, RestoreChain
+from runtime.databases.positions import Timeline, floor_to_segment, format_history, format_segment_name, name_history
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.encrypted_chunks import read_stored
@@ -33,7 +33,7 @@ _SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 _PARALLEL_READS = 4
 
 
-class WalPoint(Point):
+class WalPoint(ExportablePoint):
     """A recovery point made of a base backup and its WAL.
 
     `store` holds the objects of `chain`. `forks` are the timeline switches that lead to its last timeline.
@@ -43,9 +43,9 @@ class WalPoint(Point):
 
     def __init__(
         self,
-        summary: Summary,
+        summary: PointSummary,
         base: FilesPoint,
-        chain: Chain,
+        chain: RestoreChain,
         forks: Sequence[Timeline],
         store: BackupStore,
         passphrase: Passphrase,
@@ -58,12 +58,12 @@ class WalPoint(Point):
         self._secret: bytes | None = None
 
     async def verify(self) -> None:
-        await self._read_facts()
+        await self._read_base_metadata()
         await self._read_chunks(self._chunks, lambda _chunk, _data: None)
         await self._base.verify()
 
     async def list_files(self, show: Callable[[str], object]) -> None:
-        segment_bytes = (await self._read_facts()).segment_bytes
+        segment_bytes = (await self._read_base_metadata()).segment_bytes
         await self._base.list_files(lambda path: show(f"{VOLUME}/{path}"))
         segments = {name for chunk in self._chunks for name, _, _ in _split_into_segments(chunk, segment_bytes)}
         for name in sorted({*segments, *self._history}):
@@ -76,7 +76,7 @@ class WalPoint(Point):
         if folder == WAL and name in self._history:
             write(self._history[name])
             return None
-        segment_bytes = (await self._read_facts()).segment_bytes
+        segment_bytes = (await self._read_base_metadata()).segment_bytes
         chunks = [
             each for each in self._chunks if any(name == part[0] for part in _split_into_segments(each, segment_bytes))
         ]
@@ -93,7 +93,7 @@ class WalPoint(Point):
         raise ExportError("--to: expected a directory for a base backup with its WAL, or --file")
 
     async def extract(self, destination: Path) -> list[str]:
-        facts = await self._read_facts()
+        facts = await self._read_base_metadata()
         with create_directory(destination) as directory:
             for folder in (VOLUME, WAL):
                 (directory / folder).mkdir()
@@ -108,7 +108,7 @@ class WalPoint(Point):
             f" {self._timeline}. `hivemind help backup-export` says how to replay the WAL.",
         ]
 
-    async def _read_facts(self) -> BaseFacts:
+    async def _read_base_metadata(self) -> BaseFacts:
         """Read and validate the base backup's metadata. Call this first, because it also selects the passphrase."""
         base = self._chain.base
         with translate_read_errors(base.name):
@@ -126,8 +126,8 @@ class WalPoint(Point):
         packed = bytearray()
         async with read_stored(self._store, entry.name, self._secret) as pieces:
             async for piece in pieces:
-                _append(packed, [piece])
-        return bytes(await trio.to_thread.run_sync(_append, bytearray(), unpack_dump(io.BytesIO(packed))))
+                _append_within_limit(packed, [piece])
+        return bytes(await trio.to_thread.run_sync(_append_within_limit, bytearray(), unpack_dump(io.BytesIO(packed))))
 
     async def _read_chunks(self, chunks: Iterable[Chunk], use: Callable[[Chunk, bytes], None]) -> None:
         waiting, failures = iter(chunks), list[Exception]()
@@ -150,7 +150,7 @@ class WalPoint(Point):
             raise failures[0]
 
 
-def _append(data: bytearray, pieces: Iterable[bytes]) -> bytearray:
+def _append_within_limit(data: bytearray, pieces: Iterable[bytes]) -> bytearray:
     for piece in pieces:
         data += piece
         if len(data) > _MAX_OBJECT_BYTES:
@@ -163,7 +163,7 @@ def _split_into_segments(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str
     for begin in range(floor_to_segment(chunk.start, segment_bytes), chunk.end, segment_bytes):
         start = max(begin, chunk.start)
         part = slice(start - chunk.start, begin + segment_bytes - chunk.start)
-        yield name_segment(chunk.timeline, begin, segment_bytes), start - begin, part
+        yield format_segment_name(chunk.timeline, begin, segment_bytes), start - begin, part
 
 
 def _write_chunk(folder: Path, segment_bytes: int, chunk: Chunk, data: bytes) -> None:

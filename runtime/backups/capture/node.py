@@ -30,7 +30,7 @@ _STALLED_S = 3600.0
 """A backup may take any amount of time, but is aborted after this long without reading anything."""
 
 
-class _Worker:
+class _CaptureWorker:
     """Runs all steps of one capture session in a single trio task. The leader's calls arrive in other tasks."""
 
     def __init__(self, deps: CaptureDeps, number: int) -> None:
@@ -43,7 +43,7 @@ class _Worker:
     async def run(self, wait_for_end: Callable[[], Awaitable[None]]) -> None:
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._work)
+                nursery.start_soon(self._run_queued_steps)
                 nursery.start_soon(self._end_if_stalled, nursery.cancel_scope)
                 await wait_for_end()
                 nursery.cancel_scope.cancel()
@@ -55,7 +55,7 @@ class _Worker:
             for event in self._waiting:
                 event.set()
 
-    async def _work(self) -> None:
+    async def _run_queued_steps(self) -> None:
         async with self._stack:
             async for step in self._receive:
                 await step()
@@ -96,7 +96,7 @@ class NodeCaptures:
         self._fsm = fsm
         self._deps = deps
         self._nursery: trio.Nursery | None = None
-        self._workers: dict[tuple[str, str], _Worker] = {}
+        self._workers: dict[tuple[str, str], _CaptureWorker] = {}
         nodes.serve(services.OPEN, self._open)
         nodes.serve(services.PREPARE, partial(self._call, Session.prepare))
         nodes.serve(services.FREEZE, partial(self._call, Session.freeze))
@@ -119,11 +119,11 @@ class NodeCaptures:
         run = get_stack_backup(self._fsm.state, step.stack).running
         if self._nursery is None or run is None or run.point != step.point:
             raise VolumeBusy("the daemon is starting, is in safe mode, or lags behind the leader")
-        worker = self._workers[step.stack, step.point] = _Worker(self._deps, run.number)
+        worker = self._workers[step.stack, step.point] = _CaptureWorker(self._deps, run.number)
         self._nursery.start_soon(self._run_worker, step, worker)
         return await worker.call(Session.open, step)
 
-    async def _run_worker(self, step: Step, worker: _Worker) -> None:
+    async def _run_worker(self, step: Step, worker: _CaptureWorker) -> None:
         async def wait_for_end() -> None:
             while (row := get_stack_backup(self._fsm.state, step.stack)).running and row.running.point == step.point:
                 await self._fsm.wait_for_change(stack_backups=self._fsm.state.stack_backups)

@@ -83,7 +83,7 @@ def scan_directory(
                 try:
                     if is_excluded is not None and is_excluded(entry.path.removeprefix(f"{root}/")):
                         continue
-                    if _add_entry(scan, detector, entry):
+                    if _add_file_to_scan(scan, detector, entry):
                         waiting.append(entry.path)
                 except OSError as error:
                     skip(error)
@@ -91,7 +91,7 @@ def scan_directory(
     return scan
 
 
-def _add_entry(scan: Scan, detector: _DatabaseDetector, entry: os.DirEntry[str]) -> bool:
+def _add_file_to_scan(scan: Scan, detector: _DatabaseDetector, entry: os.DirEntry[str]) -> bool:
     """Add a directory entry to the scan, and return whether it is a directory."""
     status = entry.stat(follow_symlinks=False)
     scan.changed_at_s = max(scan.changed_at_s, status.st_ctime)

@@ -20,13 +20,13 @@ import trio
 from msgspec import Struct, field
 
 from consensus.model.backup import Dump
-from consensus.model.backup_selection import FileFilter, make_filter, overlaps
-from consensus.model.namespace import name_from, short
+from consensus.model.backup_selection import FileFilter, make_exclusion_filter, paths_overlap
+from consensus.model.namespace import make_valid_name, short
 from consensus.model.recovery_point import Consistency, StoredData, VolumeEntry
 from runtime.backups.capture.scan import Scan, scan_directory
 from runtime.backups.capture.services import Dumping, Finishing, Freezing, Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.writers import Freeze, list_writers
-from runtime.backups.host_paths.access import HostPathAccess, hide_work, path_errors
+from runtime.backups.host_paths.access import HostPathAccess, also_exclude_work_directory, translate_path_errors
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.files import FilesBackup
 from runtime.backups.repository.restic.backup import SnapshotBackup
@@ -35,11 +35,11 @@ from runtime.engine.base import Engine
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.increment_format import SETTLED_S
 from runtime.volumes.backups.runner import SLOT_WAIT_S
-from runtime.volumes.backups.slots import Slots
+from runtime.volumes.backups.slots import BackupSlots
 from runtime.volumes.backups.volume_backups import SnapshotObserver
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.mirrors.consistent_snapshots import Source, try_consistent_snapshots
+from runtime.volumes.mirrors.consistent_snapshots import SnapshotSource, try_consistent_snapshots
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import remove_tree
 from runtime.volumes.results import DumpFailed, VolumeBusy
@@ -67,14 +67,14 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
     host_paths: HostPathAccess
     dumps: DumpCommands
     repositories: Repositories
-    slots: Slots
+    slots: BackupSlots
     scratch: Path
     find_witness: Callable[[str], Awaitable[SnapshotObserver | None]]
     ordinary_files: dict[str, Sequence[int]] = field(default_factory=dict)
 
 
 @dataclass
-class _Volume:
+class _VolumeCapture:
     """The capture state of one volume or host path.
 
     Attributes:
@@ -109,7 +109,7 @@ class _Volume:
 
     @property
     def entry_name(self) -> str:
-        return name_from(self.name) if self.host_path else short(self.name)
+        return make_valid_name(self.name) if self.host_path else short(self.name)
 
     def count(self, size_bytes: int) -> None:
         self.done_bytes += size_bytes
@@ -126,7 +126,7 @@ class Session:
         self._stack = stack
         self._number = number
         self._is_full = False
-        self._volumes: dict[str, _Volume] = {}
+        self._volumes: dict[str, _VolumeCapture] = {}
         self._freeze = Freeze(deps.engine, (), 0.0)
 
     @property
@@ -161,36 +161,40 @@ class Session:
         await self._check_unchanged(self._select(step))
         return {v.name: VolumeFacts(v.snapshots is not None, v.scan.database) for v in self._volumes.values()}
 
-    async def _open_volume(self, name: str, excludes: tuple[str, ...]) -> _Volume:
+    async def _open_volume(self, name: str, excludes: tuple[str, ...]) -> _VolumeCapture:
         found, snapshots = await self._stack.enter_async_context(self._deps.data.reading(name))
         if snapshots is not None:
             snapshots /= f"backup-{secrets.token_hex(8)}"
             with disk_errors(name):
                 await trio.Path(snapshots).mkdir()
             self._stack.push_async_callback(_remove_snapshots, snapshots)
-        volume = await self._examine(name, [found.name], Path(found.path), make_filter(excludes))
+        volume = await self._scan_and_describe(name, [found.name], Path(found.path), make_exclusion_filter(excludes))
         return replace(volume, line=self._deps.data.line(name), snapshots=snapshots, excludes=excludes)
 
-    async def _open_host_path(self, path: str, excludes: tuple[str, ...]) -> _Volume:
+    async def _open_host_path(self, path: str, excludes: tuple[str, ...]) -> _VolumeCapture:
         place = await self._stack.enter_async_context(self._deps.host_paths.open(path))
-        sources = [path, *(source for source, real in place.writers.items() if overlaps(real, place.real))]
-        with path_errors(path):
+        sources = [path, *(source for source, real in place.writers.items() if paths_overlap(real, place.real))]
+        with translate_path_errors(path):
             is_file = await trio.to_thread.run_sync(place.is_file)
             directory = (
                 place.parent if is_file else await trio.to_thread.run_sync(self._stack.enter_context, place.enter())
             )
-        is_excluded = (lambda name: name != place.name) if is_file else hide_work(make_filter(excludes))
-        volume = await self._examine(path, sources, directory, is_excluded)
+        is_excluded = (
+            (lambda name: name != place.name)
+            if is_file
+            else also_exclude_work_directory(make_exclusion_filter(excludes))
+        )
+        volume = await self._scan_and_describe(path, sources, directory, is_excluded)
         return replace(volume, line=self._deps.node_id, excludes=excludes, is_file=is_file)
 
-    async def _examine(
+    async def _scan_and_describe(
         self, name: str, sources: Collection[str], directory: Path, is_excluded: FileFilter | None
-    ) -> _Volume:
+    ) -> _VolumeCapture:
         has_writers = any(each.status == "running" for each in await list_writers(self._deps.engine, sources))
         settled_s = time.time() - (SETTLED_S if has_writers else _TICK_S)
         scan = await self._scan(name, directory, is_excluded)
         is_quiet = scan.fingerprint is not None and scan.changed_at_s < settled_s
-        return _Volume(name, sources, directory, "", scan, has_writers, None, is_quiet, is_excluded=is_excluded)
+        return _VolumeCapture(name, sources, directory, "", scan, has_writers, None, is_quiet, is_excluded=is_excluded)
 
     async def _scan(self, name: str, directory: Path, is_excluded: FileFilter | None) -> Scan:
         ordinary, checkpoint = self._deps.ordinary_files, trio.from_thread.check_cancelled
@@ -203,10 +207,10 @@ class Session:
             del ordinary[next(iter(ordinary))]
         return scan
 
-    def _select(self, step: Step) -> list[_Volume]:
+    def _select(self, step: Step) -> list[_VolumeCapture]:
         return [self._volumes[name] for name in step.volumes]
 
-    async def _open_files(self, step: Step, volume: _Volume) -> FilesBackup | SnapshotBackup:
+    async def _open_file_backup(self, step: Step, volume: _VolumeCapture) -> FilesBackup | SnapshotBackup:
         if volume.files is None:
             repository = self._deps.repositories.open()
             previous = await repository.find_previous(step.stack, volume.entry_name)
@@ -224,11 +228,11 @@ class Session:
             )
         return volume.files
 
-    async def _upload(self, step: Step, volume: _Volume, directory: Path, began_s: float) -> None:
+    async def _upload(self, step: Step, volume: _VolumeCapture, directory: Path, began_s: float) -> None:
         with disk_errors(volume.name):
-            await (await self._open_files(step, volume)).upload(directory, began_s=began_s)
+            await (await self._open_file_backup(step, volume)).upload(directory, began_s=began_s)
 
-    async def _check_unchanged(self, volumes: Sequence[_Volume]) -> bool:
+    async def _check_unchanged(self, volumes: Sequence[_VolumeCapture]) -> bool:
         """Rescan the volumes that were unchanged, and return whether they all still are."""
         quiet = [each for each in volumes if each.is_quiet]
         for volume in quiet:
@@ -260,7 +264,7 @@ class Session:
                     for volume in volumes:
                         if volume.snapshots is None and not volume.is_quiet:
                             with disk_errors(volume.name):
-                                await (await self._open_files(step, volume)).stage(volume.directory)
+                                await (await self._open_file_backup(step, volume)).stage(volume.directory)
             await freeze.end()
         finally:
             await freeze.aclose()
@@ -272,9 +276,11 @@ class Session:
                 await volume.witness.record_snapshot()
         return ""
 
-    async def _take_snapshots(self, volumes: Sequence[_Volume]) -> bool:
+    async def _take_snapshots(self, volumes: Sequence[_VolumeCapture]) -> bool:
         """Snapshot the pooled volumes among `volumes`, and return whether the snapshots are from one instant."""
-        sources = {each.name: Source(each.directory, each.snapshots) for each in volumes if each.snapshots is not None}
+        sources = {
+            each.name: SnapshotSource(each.directory, each.snapshots) for each in volumes if each.snapshots is not None
+        }
         for _ in range(_SNAPSHOT_ATTEMPTS if sources else 0):
             began_s, names = time.time(), dict.fromkeys(sources, secrets.token_hex(8))
             with disk_errors(", ".join(sources)):
@@ -290,8 +296,8 @@ class Session:
         try:
             task = await commands.find_replica(volume.name, step.dump.app)
             repository, name = self._deps.repositories.open(), short(volume.name)
-            async with commands.dump_approved(volume.name, step.dump, task, stderr) as pieces:
-                counted, size_bytes = _Counted(pieces, volume), volume.scan.size_bytes
+            async with commands.run_approved_dump(volume.name, step.dump, task, stderr) as pieces:
+                counted, size_bytes = _ByteCountingIterator(pieces, volume), volume.scan.size_bytes
                 data = await repository.write_dump(
                     step.stack, step.point, counted, size_bytes, volume=name, is_doubtful=self._is_full
                 )
@@ -310,14 +316,14 @@ class Session:
     async def finish(self, step: Finishing) -> list[VolumeEntry]:
         return [await self._finish_volume(step, volume) for volume in self._select(step)]
 
-    async def _finish_volume(self, step: Finishing, volume: _Volume) -> VolumeEntry:
+    async def _finish_volume(self, step: Finishing, volume: _VolumeCapture) -> VolumeEntry:
         if volume.dump is not None:
             dump, data = volume.dump
         else:
             if volume.snapshot is not None:
                 await self._upload(step, volume, *volume.snapshot)
             with disk_errors(volume.name):
-                files = await self._open_files(step, volume)
+                files = await self._open_file_backup(step, volume)
                 if isinstance(files, SnapshotBackup):
                     files.is_incomplete = step.is_incomplete
                 dump, data = Dump(), await files.finish()
@@ -346,8 +352,8 @@ class Session:
                 volume.witness.on_stored(self._number)
 
 
-class _Counted(AsyncIterator[bytes]):
-    def __init__(self, pieces: AsyncIterator[bytes], volume: _Volume) -> None:
+class _ByteCountingIterator(AsyncIterator[bytes]):
+    def __init__(self, pieces: AsyncIterator[bytes], volume: _VolumeCapture) -> None:
         self._pieces = pieces
         self._volume = volume
 

@@ -50,7 +50,7 @@ class Freeze:
             return
         writers = await list_writers(self._engine, self._engine_names)
         switches = await trio.to_thread.run_sync(find_freezer_files, writers, self._engine_names)
-        self._starts = _list_starts(writers)
+        self._starts = _collect_start_times(writers)
         if len(switches) < sum(each.status == "running" for each in writers):
             self.problem = NO_FREEZER
         elif switches:
@@ -67,14 +67,17 @@ class Freeze:
         elif not all(map(_is_frozen, self._switches)):
             self.problem = "a container did not stay frozen"
         await self.aclose()
-        if self._engine_names and _list_starts(await list_writers(self._engine, self._engine_names)) - self._starts:
+        if (
+            self._engine_names
+            and _collect_start_times(await list_writers(self._engine, self._engine_names)) - self._starts
+        ):
             self.problem = "a container started meanwhile"
 
     async def aclose(self) -> None:
         await self._stack.aclose()
 
 
-def _list_starts(containers: Sequence[ContainerState]) -> set[object]:
+def _collect_start_times(containers: Sequence[ContainerState]) -> set[object]:
     return {(each.engine_id, each.started_at_s) for each in containers}
 
 

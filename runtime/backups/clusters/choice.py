@@ -2,8 +2,8 @@
 
 A repository can hold the backups of several clusters, because each disaster recovery creates a new one. A cluster that
 reads its own repository uses its own backups and its ancestors'. For any other repository, a command uses the backups
-of the clusters that no restore has replaced (`incarnations.list_current`). If the user could have meant another
-cluster, the command says so.
+of the clusters that no restore has replaced (`incarnations.list_current_clusters`). If the user could have meant
+another cluster, the command says so.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from consensus.model.cluster import Cluster
 from consensus.model.recovery_point import RecoveryPoint
-from runtime.backups.clusters.incarnations import format_time, list_current, list_history
+from runtime.backups.clusters.incarnations import format_time, list_current_clusters, list_history
 from runtime.backups.clusters.saved_states import Incarnation, Lineage, read_incarnations
 from runtime.backups.repository.repository import Repository
 
@@ -33,7 +33,9 @@ class ClusterChoice(Struct, frozen=True):
         if self.own is not None and (history := self._select_history(self.own, points)):
             return history
         known = {each.lineage.id for each in self.found}
-        current = {point.id for each in list_current(self.found) for point in self._select_history(each, points)}
+        current = {
+            point.id for each in list_current_clusters(self.found) for point in self._select_history(each, points)
+        }
         # Without a readable state, nothing shows that a cluster was replaced.
         return [each for each in points if each.id in current or each.incarnation not in known] or list(points)
 
@@ -59,7 +61,7 @@ class ClusterChoice(Struct, frozen=True):
     def _share_history(self, one: RecoveryPoint, other: RecoveryPoint) -> bool:
         if one.incarnation == other.incarnation:
             return True
-        meant = list_current(self.found) if self.own is None else [self.own]
+        meant = list_current_clusters(self.found) if self.own is None else [self.own]
         return len(meant) == 1 and self._select_history(meant[0], [one, other]) == [one, other]
 
     def _select_history(self, cluster: Incarnation, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
@@ -69,7 +71,7 @@ class ClusterChoice(Struct, frozen=True):
         return [each for each in points if each.at_s <= ends_s.get(each.incarnation, -math.inf)]
 
 
-async def read_choice(
+async def read_cluster_choice(
     repository: Repository, points: Sequence[RecoveryPoint], own: Cluster | None = None
 ) -> ClusterChoice:
     """Build a `ClusterChoice`, reading the clusters only if more than one has written `points`. Raises StoreError."""

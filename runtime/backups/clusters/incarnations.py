@@ -22,7 +22,7 @@ def format_time(at_s: float) -> str:
     return f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
 
 
-def drop_empty(found: Sequence[Incarnation], with_points: Container[str]) -> list[Incarnation]:
+def drop_clusters_without_backups(found: Sequence[Incarnation], with_points: Container[str]) -> list[Incarnation]:
     """Filter out clusters that have never backed up a stack, such as a fresh install that ran `backup init`."""
     roots = {each.lineage.root_id for each in found if each.lineage.id in with_points}
     return [each for each in found if each.lineage.root_id in roots or not roots]
@@ -39,15 +39,17 @@ def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnat
             "the repository has no cluster state; in a new cluster, `hivemind backup restore STACK --from LOCATION`"
             " restores single stacks"
         )
-    if wanted is None and len(current := list_current(found)) == 1:
+    if wanted is None and len(current := list_current_clusters(found)) == 1:
         return current[0]
     if chosen := next((each for each in found if each.lineage.id == wanted), None):
         return chosen
     problem = "the repository has several clusters" if wanted is None else f"there is no cluster {wanted!r}"
-    raise ValueError("\n  ".join([f"--cluster: {problem}; expected one of", *map(_describe, _sort_by_creation(found))]))
+    raise ValueError(
+        "\n  ".join([f"--cluster: {problem}; expected one of", *map(_describe_cluster, _sort_by_creation(found))])
+    )
 
 
-def list_current(found: Sequence[Incarnation]) -> list[Incarnation]:
+def list_current_clusters(found: Sequence[Incarnation]) -> list[Incarnation]:
     """Return the clusters that no later restore has replaced. All commands use this rule.
 
     A cluster that keeps saving its state after it was restored elsewhere, as in a recovery drill, stays current.
@@ -79,7 +81,7 @@ def _has_replaced(newer: Incarnation, older: Incarnation) -> bool:
     return has_ended and newer.lineage.root_id == older.lineage.root_id
 
 
-def _describe(cluster: Incarnation) -> str:
+def _describe_cluster(cluster: Incarnation) -> str:
     lineage = cluster.lineage
     origin = f"restored from {lineage.earlier_ids[-1]}" if lineage.earlier_ids else "founded"
     return f"{lineage.id}  {origin} {format_time(lineage.created_at_s)}, last saved {format_time(cluster.times_s[0])}"
@@ -96,7 +98,7 @@ def list_history(found: Iterable[Incarnation], chosen: Incarnation) -> list[tupl
     return history
 
 
-def describe_duplicate(own: Lineage, others: Iterable[Incarnation], now_s: float) -> Problem | None:
+def find_duplicate_cluster(own: Lineage, others: Iterable[Incarnation], now_s: float) -> Problem | None:
     """Return the alert about another running copy of the cluster `own`, or None if there is none."""
     for other in sorted(others, key=lambda each: each.lineage.id):
         since_s = max(own.created_at_s, now_s - ALIVE_S)

@@ -100,7 +100,7 @@ def _decode(data: bytes) -> tuple[SavedState, snapshot.StateSnapshot]:
     return saved, snapshot.decode(memoryview(plain))
 
 
-def _name_state(at_s: float) -> str:
+def _make_state_name(at_s: float) -> str:
     return datetime.fromtimestamp(at_s, UTC).strftime(_TIME_FORMAT)
 
 
@@ -109,15 +109,15 @@ async def write_state(repository: Repository, lineage: Lineage, saved: SavedStat
     folder = repository.open_folder(_FOLDER)
     if _LINEAGE not in (names := await folder.list_sizes()):
         await folder.put(_LINEAGE, msgspec.json.encode(lineage))
-    earlier = map(_name_state, await list_times_s(repository, repository.incarnation))
-    await folder.put(name := _name_state(at_s), msgspec.msgpack.encode(saved))
-    order = max(_list_orders(names), default="order")
+    earlier = map(_make_state_name, await list_state_times_s(repository, repository.incarnation))
+    await folder.put(name := _make_state_name(at_s), msgspec.msgpack.encode(saved))
+    order = max(_list_order_objects(names), default="order")
     if repository.is_append_only:
         order = f"order-{int(order.partition('-')[2] or 0) + 1:010}"
     await folder.put(order, msgspec.json.encode([name, *(each for each in earlier if each != name)]))
 
 
-def _list_orders(names: Iterable[str]) -> list[str]:
+def _list_order_objects(names: Iterable[str]) -> list[str]:
     """Return the names of the `order` objects, with the current one last."""
     return sorted(filter(_ORDER.fullmatch, names))
 
@@ -126,7 +126,7 @@ async def read_state(
     repository: Repository, incarnation: str, at_s: float
 ) -> tuple[SavedState, snapshot.StateSnapshot]:
     """Download and decode the state that a cluster saved at `at_s`. Raises StoreError."""
-    name = _name_state(at_s)
+    name = _make_state_name(at_s)
     data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(name, most_bytes=_MAX_BYTES)
     try:
         saved, image = await trio.to_thread.run_sync(_decode, data)
@@ -138,14 +138,14 @@ async def read_state(
     return saved, image
 
 
-async def list_times_s(repository: Repository, incarnation: str, *, exact: bool = True) -> list[float]:
+async def list_state_times_s(repository: Repository, incarnation: str, *, exact: bool = True) -> list[float]:
     """Return the times of a cluster's saved states, last written first. Raises StoreError.
 
     Unless `exact` is set, no state is downloaded, and states without a recorded order are sorted by time.
     """
     folder, times_s, order = repository.open_folder(_FOLDER, incarnation=incarnation), dict[str, float](), list[str]()
     names = await folder.list_sizes()
-    for name in _list_orders(names)[-1:]:
+    for name in _list_order_objects(names)[-1:]:
         # A damaged order can be reconstructed from the states.
         with suppress(RepositoryDamaged, msgspec.MsgspecError):
             order = msgspec.json.decode(await folder.get(name), type=list[str])
@@ -170,9 +170,9 @@ async def _read_position(repository: Repository, incarnation: str, at_s: float) 
 async def read_incarnation(repository: Repository, incarnation: str, *, exact: bool = True) -> Incarnation | None:
     """Read a cluster's lineage and state times, or return None if it has saved no state.
 
-    `exact` is as in `list_times_s`. Raises StoreError.
+    `exact` is as in `list_state_times_s`. Raises StoreError.
     """
-    if not (times_s := await list_times_s(repository, incarnation, exact=exact)):
+    if not (times_s := await list_state_times_s(repository, incarnation, exact=exact)):
         return None
     try:
         data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(_LINEAGE, most_bytes=1 << 20)
@@ -196,7 +196,7 @@ async def read_incarnations(repository: Repository, *, exact: bool = True) -> tu
     return found, errors
 
 
-async def check_newest(repository: Repository) -> None:
+async def verify_newest_state(repository: Repository) -> None:
     """Verify that the state that a disaster recovery would use is readable.
 
     Raises RepositoryDamaged or StoreError.
@@ -216,11 +216,11 @@ def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> lis
     for at_s in times_s:
         hourly.setdefault(at_s // 3600, at_s)
     kept = {*times_s[:_KEPT_LAST], *list(hourly.values())[:_KEPT_HOURS]}
-    kept.update(select_time_s(times_s, point_s) for point_s in points_s if times_s)
+    kept.update(select_state_time_s(times_s, point_s) for point_s in points_s if times_s)
     return [at_s for at_s in times_s if at_s not in kept]
 
 
-def select_time_s(times_s: Sequence[float], until_s: float) -> float:
+def select_state_time_s(times_s: Sequence[float], until_s: float) -> float:
     """Return the time of the state that was current at `until_s`, or of the last written state for infinity.
 
     If no state is that old, return the oldest, because the first backup may precede the first state.
@@ -230,17 +230,17 @@ def select_time_s(times_s: Sequence[float], until_s: float) -> float:
     return max((at_s for at_s in times_s if at_s <= until_s), default=min(times_s))
 
 
-def is_later(times_s: Sequence[float], point_s: float, state_s: float) -> bool:
+def is_point_after_state(times_s: Sequence[float], point_s: float, state_s: float) -> bool:
     """Return whether a recovery point was made after a state, even if the clock was wrong for one of them.
 
     A daemon saves a state when it starts, so the state just before the point's time used the same clock as the point.
     """
-    current_s = select_time_s(times_s, point_s)
+    current_s = select_state_time_s(times_s, point_s)
     return current_s < point_s and times_s.index(current_s) <= times_s.index(state_s)
 
 
 async def prune_states(repository: Repository, points_s: Collection[float]) -> None:
     """Delete this cluster's expired states. Raises StoreError."""
-    expired = select_expired(await list_times_s(repository, repository.incarnation), points_s)
+    expired = select_expired(await list_state_times_s(repository, repository.incarnation), points_s)
     folder = repository.open_folder(_FOLDER)
-    await folder.remove_many([*map(_name_state, expired), *_list_orders(await folder.list_sizes())[:-1]])
+    await folder.remove_many([*map(_make_state_name, expired), *_list_order_objects(await folder.list_sizes())[:-1]])

@@ -29,7 +29,7 @@ def sort_states(states: Sequence[Position]) -> list[float]:
     snapshot.
     """
     readable = sorted((each for each in states if each.index is not None), key=lambda each: (each.index, each.at_s))
-    if any(one.at_s > other.at_s and not _continues(other, one) for one, other in pairwise(readable)):
+    if any(one.at_s > other.at_s and not _continues_raft_log(other, one) for one, other in pairwise(readable)):
         return sorted((each.at_s for each in states), reverse=True)
     times_s = [each.at_s for each in readable]
     for at_s in sorted(each.at_s for each in states if each.index is None):
@@ -38,7 +38,7 @@ def sort_states(states: Sequence[Position]) -> list[float]:
     return times_s[::-1]
 
 
-def _continues(later: Position, earlier: Position) -> bool:
+def _continues_raft_log(later: Position, earlier: Position) -> bool:
     """Return whether `later` continues the Raft log of `earlier`, rather than a log that was reverted.
 
     A reverted log has no record of the daemons that ran after the point that it was reverted to.

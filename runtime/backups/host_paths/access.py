@@ -16,7 +16,7 @@ from pathlib import Path
 import trio
 from msgspec import Struct
 
-from consensus.model.backup_selection import FileFilter, is_system_path, is_within, overlaps
+from consensus.model.backup_selection import FileFilter, is_system_path, is_within, paths_overlap
 from consensus.store import lookups
 from consensus.store.state import State
 from runtime.engine.base import ContainerState, Engine
@@ -68,12 +68,12 @@ def open_directory(path: Path) -> Iterator[Path]:
         os.close(descriptor)
 
 
-def hide_work(is_excluded: FileFilter | None) -> FileFilter:
+def also_exclude_work_directory(is_excluded: FileFilter | None) -> FileFilter:
     return lambda path: posixpath.basename(path).startswith(WORK_PREFIX) or bool(is_excluded and is_excluded(path))
 
 
 @contextmanager
-def path_errors(path: str) -> Iterator[None]:
+def translate_path_errors(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -91,7 +91,7 @@ class HostPathAccess:
     async def check(self, path: str) -> None:
         """Raise VolumeError unless a backup can read the path."""
         async with self.open(path) as place:
-            with path_errors(path):
+            with translate_path_errors(path):
                 await trio.to_thread.run_sync(_check_readable, place)
 
     @asynccontextmanager
@@ -106,17 +106,21 @@ class HostPathAccess:
         state = self._get_state()
 
         def find() -> ResolvedHostPath:
-            exposed = _resolve_all([*_list_sources(containers), *_list_written(state)]).values()
+            exposed = _resolve_real_paths(
+                [*_list_writable_bind_sources(containers), *_list_writable_host_paths(state)]
+            ).values()
             parent, real = _follow(stack, path, exposed, creates_parents=creates_parents)
             own = (os.path.realpath(each) for each in (self._data_dir, engine_root) if each)
-            if is_system_path(real) or any(overlaps(real, each) for each in own):
+            if is_system_path(real) or any(paths_overlap(real, each) for each in own):
                 raise VolumeError(f"host path {path}: {real} has files of the system, Hivemind or the container engine")
             return ResolvedHostPath(
-                parent, real, _resolve_all(_list_sources(e for e in containers if e.status == "running"))
+                parent,
+                real,
+                _resolve_real_paths(_list_writable_bind_sources(e for e in containers if e.status == "running")),
             )
 
         with ExitStack() as stack:
-            with path_errors(path):
+            with translate_path_errors(path):
                 place = await trio.to_thread.run_sync(find)
             yield place
 
@@ -127,18 +131,20 @@ def _check_readable(place: ResolvedHostPath) -> None:
             pass
 
 
-def _list_sources(containers: Iterable[ContainerState]) -> set[str]:
+def _list_writable_bind_sources(containers: Iterable[ContainerState]) -> set[str]:
     return {source for each in containers for source in each.writes if source.startswith("/")}
 
 
-def _list_written(state: State) -> Iterator[str]:
+def _list_writable_host_paths(state: State) -> Iterator[str]:
     yield from state.list_terms(lookups.VOLUMES_BY_PATH)
     for path in state.list_terms(lookups.SPECS_BY_HOST_PATH):
-        if any(path in state.specs[key].written_mounts for key in state.get_members(lookups.SPECS_BY_HOST_PATH, path)):
+        if any(
+            path in state.specs[key].written_mounts for key in state.get_indexed_keys(lookups.SPECS_BY_HOST_PATH, path)
+        ):
             yield path
 
 
-def _resolve_all(paths: Iterable[str]) -> dict[str, str]:
+def _resolve_real_paths(paths: Iterable[str]) -> dict[str, str]:
     """Map each path to its real path, with symlinks resolved.
 
     Paths that resolve to ``/`` are omitted, because a container that can write there gains nothing from a symlink.

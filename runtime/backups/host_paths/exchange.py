@@ -17,8 +17,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter, is_within
-from consensus.model.namespace import name_from
-from runtime.backups.host_paths.access import WORK_PREFIX, ResolvedHostPath, hide_work, open_directory
+from consensus.model.namespace import make_valid_name
+from runtime.backups.host_paths.access import WORK_PREFIX, ResolvedHostPath, also_exclude_work_directory, open_directory
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.trees import remove_tree
 from runtime.volumes.archives.attributes import attributes
@@ -63,14 +63,14 @@ class WorkDirectory:
         Returns the result of `keep_excluded`: the excluded files that could not be kept.
         """
         new, old, lost = self.path / incoming, self.path / outgoing, list[str]()
-        with self._enter_live() as live:
+        with self._open_live_directory() as live:
             if not old.exists() and not new.exists():
                 # This undoes a restore that had not finished moving the contents out.
                 self._move_back(self.path / f"{incoming}{_PARTIAL}", live)
                 return lost
             if not old.exists():
                 if is_excluded is not None and not self._is_file:
-                    lost = keep_excluded(live, new, is_excluded, skips=hide_work(None))
+                    lost = keep_excluded(live, new, is_excluded, skips=also_exclude_work_directory(None))
                 self._move_out(live, self.path / f"{outgoing}{_PARTIAL}").rename(old)
                 btrfs.sync(self.path)
             if new.exists():
@@ -83,7 +83,7 @@ class WorkDirectory:
         return lost
 
     @contextmanager
-    def _enter_live(self) -> Iterator[Path]:
+    def _open_live_directory(self) -> Iterator[Path]:
         if self._is_file:
             yield self._place.parent
             return
@@ -124,7 +124,7 @@ class WorkDirectory:
 
 
 @contextmanager
-def open_work(place: ResolvedHostPath, *, is_file: bool) -> Iterator[WorkDirectory]:
+def open_work_directory(place: ResolvedHostPath, *, is_file: bool) -> Iterator[WorkDirectory]:
     """Open the work directory next to the host path, or inside it if the path is a mount point.
 
     The directory is removed afterwards if it is empty.
@@ -133,7 +133,7 @@ def open_work(place: ResolvedHostPath, *, is_file: bool) -> Iterator[WorkDirecto
     if inner := [each for each in mounts if is_file or each != place.real]:
         raise VolumeError(f"{inner[0]} is a mount point: unmount it, or copy the files from `hivemind backup export`")
     with ExitStack() as stack:
-        outer, real = place.parent / f"{WORK_PREFIX}-{name_from(place.name)}", posixpath.dirname(place.real)
+        outer, real = place.parent / f"{WORK_PREFIX}-{make_valid_name(place.name)}", posixpath.dirname(place.real)
         if not is_file and os.path.lexists(place.parent / place.name):
             directory = stack.enter_context(place.enter())
             if mounts or directory.stat().st_dev != place.parent.stat().st_dev:

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.backup_selection import make_filter
-from consensus.model.quantity import size_text
+from consensus.model.backup_selection import make_exclusion_filter
+from consensus.model.quantity import format_size
 from consensus.model.restore import PathRestore, Restore
-from runtime.backups.host_paths.access import HostPathAccess, path_errors
-from runtime.backups.host_paths.exchange import BEFORE, NEW, WorkDirectory, open_work
+from runtime.backups.host_paths.access import HostPathAccess, translate_path_errors
+from runtime.backups.host_paths.exchange import BEFORE, NEW, WorkDirectory, open_work_directory
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
 from runtime.backups.repository.restic.restoring import is_resumable
-from runtime.backups.restore.excluded_files import warn_of_unkept
+from runtime.backups.restore.excluded_files import warn_of_lost_excluded_files
 from runtime.node import disks
 from runtime.volumes.archives.archive import contents
 from runtime.volumes.pool import btrfs
@@ -40,8 +40,10 @@ class PathRestorer:
     async def _open(self, wanted: PathRestore, *, creates_parents: bool = True) -> AsyncIterator[WorkDirectory]:
         # The thread of a cancelled step may still be moving files when the undo begins.
         async with self._locks[wanted.path], self._access.open(wanted.path, creates_parents=creates_parents) as place:
-            with path_errors(wanted.path), ExitStack() as stack:
-                yield await trio.to_thread.run_sync(stack.enter_context, open_work(place, is_file=wanted.is_file))
+            with translate_path_errors(wanted.path), ExitStack() as stack:
+                yield await trio.to_thread.run_sync(
+                    stack.enter_context, open_work_directory(place, is_file=wanted.is_file)
+                )
 
     async def fetch(self, row: Restore, wanted: PathRestore) -> list[str]:
         """Download the new contents or, for an undo, check that the previous contents still exist."""
@@ -74,8 +76,10 @@ class PathRestorer:
             old = trio.Path(work.path, BEFORE + wanted.token)
             if not (wanted.origin or await old.exists() or await trio.Path(work.path, incoming).exists()):
                 raise VolumeError(f"the download in {work.real} was deleted")
-            lost = await trio.to_thread.run_sync(work.exchange, incoming, old.name, make_filter(*wanted.keeps))
-            warnings = warn_of_unkept(f"host path {wanted.path}", lost)
+            lost = await trio.to_thread.run_sync(
+                work.exchange, incoming, old.name, make_exclusion_filter(*wanted.keeps)
+            )
+            warnings = warn_of_lost_excluded_files(f"host path {wanted.path}", lost)
             if await old.exists() and list(await old.iterdir()):
                 warnings.append(
                     f"the previous contents of {wanted.path} stay in {work.real}/{old.name} on node {wanted.node_id}"
@@ -100,6 +104,6 @@ def _require_space(new: Path, size_bytes: int) -> None:
     disk, needed_bytes = disks.measure(new), max(0, size_bytes - contents(new).size_bytes)
     if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
         raise VolumeStorageFull(
-            f"the restore needs {size_text(needed_bytes)} and a reserve in addition to the current data, and the file"
+            f"the restore needs {format_size(needed_bytes)} and a reserve in addition to the current data, and the file"
             f" system has {disk}"
         )

@@ -23,15 +23,15 @@ from runtime.backups.repository.inventory import (
     Orphan,
     StackFolders,
     began_before,
-    list_objects,
-    parse_run,
+    list_needed_objects,
+    parse_point_id,
 )
 from runtime.backups.repository.last_check import LastCheck, is_due
 from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.restic.blobs import open_blobs
 from runtime.backups.repository.restic.pruning import Pruner
 from runtime.backups.repository.restic.store import SNAPSHOTS
-from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import StoreError
 
 RESUMABLE_S = 7 * 86400.0
@@ -40,7 +40,7 @@ _BLOCKS = ".blocks"
 _OLD_FORMAT = (_BLOCKS, ".index", ".dump")
 
 
-class Pruned(Struct, frozen=True):
+class PruneResult(Struct, frozen=True):
     """The result of a prune: the IDs of the deleted `points`, and a `warning` if damage prevented deleting packs."""
 
     points: list[str]
@@ -61,7 +61,7 @@ def require_intact(stack: str, listing: PointListing) -> list[RecoveryPoint]:
     return listing.points
 
 
-async def _list_intact(folders: StackFolders, *, reread: bool = False) -> list[RecoveryPoint]:
+async def _list_intact_points(folders: StackFolders, *, reread: bool = False) -> list[RecoveryPoint]:
     return require_intact(folders.name, await folders.manifests.read_all(folders.name, reread=reread))
 
 
@@ -70,11 +70,11 @@ async def open_pruner(folders: StackFolders, at_s: float) -> AsyncIterator[Prune
     """Load the index of a stack's restic repository for a prune. Raises StoreError."""
     async with open_blobs(folders.restic, folders.scratch) as blobs:
         blobs.uses_cached_trees = True
-        yield Pruner(blobs, partial(_list_intact, folders), make_point_id(at_s, ""))
+        yield Pruner(blobs, partial(_list_intact_points, folders), make_point_id(at_s, ""))
 
 
-def _name_tombstones(points: Sequence[RecoveryPoint]) -> set[str]:
-    shared = (name for point in points for name in point.objects if parse_run(name) != point.id)
+def _make_tombstone_names(points: Sequence[RecoveryPoint]) -> set[str]:
+    shared = (name for point in points for name in point.objects if parse_point_id(name) != point.id)
     return {name + EXPIRED for name in (*(each.id for each in points), *shared)}
 
 
@@ -82,7 +82,7 @@ async def expire_points(folders: StackFolders, points: Sequence[RecoveryPoint]) 
     """Delete the manifests and snapshots of the unpinned `points`, and return those points. Raises StoreError."""
     if not points:
         return []
-    await folders.write_tombstones(_name_tombstones(points))
+    await folders.write_tombstones(_make_tombstone_names(points))
     expired = await folders.manifests.remove_unpinned(points)
     await folders.data.remove_many([each.id + EXPIRED for each in points if each not in expired])
     # Only the manifest records which point a damaged snapshot belongs to.
@@ -96,10 +96,10 @@ async def expire_unlisted(folders: StackFolders, key: str) -> None:
     found = await folders.take_inventory(reread=True)
     if key in found.listing.pinned:
         raise PointPinned(folders.name, key)
-    if (orphan := found.list_orphans(math.inf).get(key)) is None and key not in found.listing.damaged:
+    if (orphan := found.list_orphaned_settings(math.inf).get(key)) is None and key not in found.listing.damaged:
         raise StoreError(f"{key} of stack {folders.name} has changed meanwhile: try again")
     # A foreign snapshot has no point ID, but its packs are freed only after a tombstone.
-    await folders.data.touch((parse_run(key) or make_point_id(0, key)) + EXPIRED)
+    await folders.data.touch((parse_point_id(key) or make_point_id(0, key)) + EXPIRED)
     await folders.manifests.remove_damaged(f"{folders.name}.{key}")
     await folders.restic.remove_many(SNAPSHOTS, [] if orphan is None else orphan.snapshots)
 
@@ -117,20 +117,23 @@ class StackPrune:
         self._pruner: Pruner | None = None
         self._resources = AsyncExitStack()
 
-    async def run(self, keep: PointRetention, protect: Collection[str], failed: Collection[str]) -> Pruned:
+    async def run(self, keep: PointRetention, protect: Collection[str], failed: Collection[str]) -> PruneResult:
         folders = self._folders
         async with self._resources:
             needs_repair = await self._last.detect_changes(folders.restic)
-            expired = await self._expire(keep, protect)
+            expired = await self._expire_due_points(keep, protect)
             found = await folders.take_inventory()
             # This listing also includes any point that a former leader has completed in the meantime.
             found.listing = await folders.manifests.read_all(folders.name)
             require_intact(folders.name, found.listing)
             # A full store may have refused the tombstones.
-            found.tombstones |= _name_tombstones(expired) | {run + FAILED for run in failed}
-            self._last.deferred |= _name_tombstones(expired)
+            found.tombstones |= _make_tombstone_names(expired) | {run + FAILED for run in failed}
+            self._last.deferred |= _make_tombstone_names(expired)
             self._completed = found.listing.ids | {each.removesuffix(EXPIRED) for each in found.tombstones}
-            orphans, released = found.list_orphans(self._before_s), set(filter(self._has_ended, found.list_released()))
+            orphans, released = (
+                found.list_orphaned_settings(self._before_s),
+                set(filter(self._has_backup_ended, found.list_tombstoned())),
+            )
             freed_bytes, pending = await self._remove_objects(found, released, orphans.values())
             freed_bytes += await self._remove_snapshots(found, released)
             effective = {each for each in found.tombstones if each.rpartition(".")[0] in released}
@@ -138,11 +141,11 @@ class StackPrune:
             overridden = {run + kind for run in found.listing.ids for kind in (EXPIRED, FAILED)} & found.tombstones
             await folders.data.remove_many(sorted(overridden | (effective - pending)))
         if self._pruner is None:
-            return Pruned([each.id for each in expired], freed_bytes)
-        return Pruned([each.id for each in expired], freed_bytes + self._pruner.freed_bytes, self._pruner.blocker)
+            return PruneResult([each.id for each in expired], freed_bytes)
+        return PruneResult([each.id for each in expired], freed_bytes + self._pruner.freed_bytes, self._pruner.blocker)
 
-    def _has_ended(self, name: str) -> bool:
-        return name in self._completed or parse_run(name) in self._completed or began_before(name, self._before_s)
+    def _has_backup_ended(self, name: str) -> bool:
+        return name in self._completed or parse_point_id(name) in self._completed or began_before(name, self._before_s)
 
     def _is_resumable(self, run: str) -> bool:
         since_s = max(self._before_s - RESUMABLE_S, parse_id_time(self._newest.id) if self._newest else 0.0)
@@ -153,10 +156,10 @@ class StackPrune:
             self._pruner = await self._resources.enter_async_context(open_pruner(self._folders, self._before_s))
         return self._pruner
 
-    async def _expire(self, keep: PointRetention, protect: Collection[str]) -> list[RecoveryPoint]:
+    async def _expire_due_points(self, keep: PointRetention, protect: Collection[str]) -> list[RecoveryPoint]:
         folders, last = self._folders, self._last
         listing = await folders.manifests.read_all(folders.name)
-        await folders.manifests.duplicate_pins({f"{folders.name}.{each}" for each in listing.pinned})
+        await folders.manifests.add_redundant_pin_markers({f"{folders.name}.{each}" for each in listing.pinned})
         if any(each.id not in protect for each in list_expired(listing.points, keep)):
             # A cached manifest that has since been damaged must not displace an intact one.
             listing = await folders.manifests.read_all(folders.name, reread=True)
@@ -167,7 +170,7 @@ class StackPrune:
             newest = self._newest or points[0]
             check_objects(folders.data, newest.objects, await folders.data.list_sizes())
             if newest.snapshots and (newest.id not in last.whole or is_due(last.collected_s, self._before_s, points)):
-                await (await self._open_pruner()).check_whole(newest)
+                await (await self._open_pruner()).check_point_complete(newest)
         expired = await expire_points(folders, due)
         self._points = [each for each in points if each not in expired]
         return expired
@@ -180,13 +183,13 @@ class StackPrune:
         Return the freed bytes, and the tombstones that are still needed.
         """
         decided = released | found.listing.ids
-        unneeded = found.objects.keys() - list_objects([*self._points, *found.listing.points])
-        unused = {name for name in unneeded if name in released or parse_run(name) in decided}
+        unneeded = found.objects.keys() - list_needed_objects([*self._points, *found.listing.points])
+        unused = {name for name in unneeded if name in released or parse_point_id(name) in decided}
         # In the old format, an orphan may use the blocks of any other backup.
         held = {name for name in unused if name.endswith(_BLOCKS)} if any(not o.snapshots for o in orphans) else set()
         obsolete = found.marked - (found.objects.keys() - (unused - held))
         await self._folders.data.remove_many(sorted({*(unused - held), *(name + DAMAGED for name in obsolete)}))
-        await self._folders.data.clear([], self._has_ended)
+        await self._folders.data.clear([], self._has_backup_ended)
         await self._folders.write_tombstones((pending := {name + EXPIRED for name in held}) - found.tombstones)
         return sum(found.objects[name] for name in unused - held), pending
 
@@ -197,14 +200,14 @@ class StackPrune:
             raise StoreError(problem)
         unused = [name for name, each in found.strays.items() if each and each.run in released and not each.original]
         await store.remove_many(SNAPSHOTS, sorted(unused))
-        with tolerate_refusal(str(store)):
-            await store.provide_snapshots([each for each in self._points if each.id in listed], found.snapshots)
+        with ignore_rejected_write(str(store)):
+            await store.write_missing_snapshots([each for each in self._points if each.id in listed], found.snapshots)
         return sum(found.snapshots[name] for name in unused)
 
     async def _remove_packs(self, tombstones: set[str], orphans: dict[str, Orphan], *, needs_repair: bool) -> set[str]:
         """Delete and repair restic packs if necessary, and return the tombstones that are still needed."""
         last, now_s = self._last, self._before_s
-        failed = {parse_run(each) for each in tombstones if each.endswith(FAILED)}
+        failed = {parse_point_id(each) for each in tombstones if each.endswith(FAILED)}
         expired = {each for each in tombstones if each.endswith(EXPIRED)}
         if not needs_repair:
             if not tombstones or not last.packs:
@@ -217,10 +220,10 @@ class StackPrune:
                 # This prune itself indexed the pack, which an interrupted backup left behind.
                 return bool(tombstones)
             # An expired point may have been the last user of any earlier pack.
-            return run in failed or (bool(expired) and (not run or self._has_ended(run)))
+            return run in failed or (bool(expired) and (not run or self._has_backup_ended(run)))
 
         pruner = await self._open_pruner()
-        await pruner.prune(self._points, is_released, self._is_resumable, _hold_for(orphans))
+        await pruner.prune(self._points, is_released, self._is_resumable, _make_orphan_pack_filter(orphans))
         last.record_walk(now_s, (each.id for each in self._points if pruner.is_whole), pruner.pack_sizes)
         # Keep one tombstone (deletion marker), which is enough to make a later prune delete the packs that could not be
         # deleted now.
@@ -228,7 +231,7 @@ class StackPrune:
         return last.deferred | {run + FAILED for run in failed if self._is_resumable(run)}
 
 
-def _hold_for(orphans: dict[str, Orphan]) -> Callable[[str], bool]:
+def _make_orphan_pack_filter(orphans: dict[str, Orphan]) -> Callable[[str], bool]:
     """Return a predicate for whether a backup's packs must be kept because orphaned data may need them.
 
     The orphans' snapshots may be missing too, so their needs cannot be determined exactly.
@@ -236,7 +239,7 @@ def _hold_for(orphans: dict[str, Orphan]) -> Callable[[str], bool]:
     runs = {
         key: orphan
         for key, orphan in orphans.items()
-        if parse_run(key) and (orphan.snapshots or not any(name.endswith(_OLD_FORMAT) for name in orphan.objects))
+        if parse_point_id(key) and (orphan.snapshots or not any(name.endswith(_OLD_FORMAT) for name in orphan.objects))
     }
     holds_all, newest = any(not each.snapshots for each in runs.values()), max(runs, default=None)
     return lambda run: holds_all or (newest is not None and parse_id_time(run or newest) <= parse_id_time(newest))

@@ -42,7 +42,7 @@ This is less than half of what fits in an S3 object with the smallest multipart 
 """
 
 
-def name_object(point_id: str, kind: str) -> str:
+def make_object_name(point_id: str, kind: str) -> str:
     """Return a new object name. Its random part prevents a repeated run from overwriting data that is in use."""
     return f"{point_id}.{secrets.token_hex(6)}.{kind}"
 
@@ -56,7 +56,7 @@ def check_objects(store: SealedStore, needed: Mapping[str, int], sizes: Mapping[
             raise RepositoryDamaged(f"{store.describe(name)} is damaged: it has {sizes[name]} bytes instead of {size}")
 
 
-def choose_reused(sources: Iterable[BlockSource]) -> list[BlockSource]:
+def choose_reusable_sources(sources: Iterable[BlockSource]) -> list[BlockSource]:
     """Return the block objects of earlier backups that the next backup may refer to instead of uploading again."""
     kept = sorted((each for each in sources if 2 * each.used_bytes >= each.size_bytes), key=lambda s: -s.used_bytes)
     merged_bytes = 0
@@ -66,7 +66,7 @@ def choose_reused(sources: Iterable[BlockSource]) -> list[BlockSource]:
     return kept
 
 
-class _Pass(Struct, frozen=True):
+class _ReadPassResult(Struct, frozen=True):
     """The result of reading a directory once. `own` holds the blocks that are in none of the `reused` sources."""
 
     index: IO[bytes]
@@ -95,12 +95,12 @@ class FilesBackup:
         self._point_id, self._progress = point_id, progress
         self._index: IO[bytes] | None = None
         self._sources: list[BlockSource] = []
-        self._uploaded: _Pass | None = None
-        self._staged: tuple[_Pass, IO[bytes]] | None = None
+        self._uploaded: _ReadPassResult | None = None
+        self._staged: tuple[_ReadPassResult, IO[bytes]] | None = None
         self._added_bytes = 0
         self._warning = ""
 
-    async def build_on(self, previous: StoredData) -> None:
+    async def use_as_base(self, previous: StoredData) -> None:
         """Use `previous` as the base, so that only new blocks are stored. A damaged base is ignored with a warning."""
         store, index = self._open_store(0), self._open_scratch()
         try:
@@ -110,23 +110,23 @@ class FilesBackup:
         except RepositoryDamaged as error:
             self._warning = f"all files were uploaded again, because {error}"
         else:
-            self._index, self._sources = index, choose_reused(previous.sources)
+            self._index, self._sources = index, choose_reusable_sources(previous.sources)
 
     async def upload(self, root: Path, began_s: float | None = None) -> None:
         """Read `root` and upload its new blocks. For a snapshot, `began_s` must be a time before it was taken."""
-        name, done = name_object(self._point_id, "blocks"), list[_Pass]()
+        name, done = make_object_name(self._point_id, "blocks"), list[_ReadPassResult]()
         read = partial(self._read, root, name, time.time() if began_s is None else began_s, self._progress)
         store = self._open_store(await trio.to_thread.run_sync(_estimate_bytes, root))
         async with produce_in_thread(lambda write: done.append(read(write))) as pieces:
             stored_bytes = await store.write(name, pieces)
-        self._adopt(done[0], stored_bytes)
+        self._record_uploaded_pass(done[0], stored_bytes)
 
     async def stage(self, root: Path) -> None:
         """Read `root` again into local files without using the network, for example while its writers are frozen.
 
         If this is cancelled or fails, the backup is unchanged.
         """
-        name, blocks = name_object(self._point_id, "blocks"), self._open_scratch()
+        name, blocks = make_object_name(self._point_id, "blocks"), self._open_scratch()
         try:
             staged = await trio.to_thread.run_sync(self._read, root, name, time.time(), None, blocks.write)
         except BaseException:
@@ -138,9 +138,9 @@ class FilesBackup:
         """Upload the staged blocks and the index of the last pass."""
         if self._staged is not None:
             staged, blocks = self._staged
-            self._adopt(staged, await self._upload_file(staged.own.name, blocks, staged.own.size_bytes))
+            self._record_uploaded_pass(staged, await self._upload_file(staged.own.name, blocks, staged.own.size_bytes))
         assert self._uploaded is not None, "no pass has been completed"
-        name = name_object(self._point_id, "index")
+        name = make_object_name(self._point_id, "index")
         stored_bytes = await self._upload_file(name, self._uploaded.index, 0)
         return StoredData(
             name=name,
@@ -152,7 +152,7 @@ class FilesBackup:
             warning="; ".join(filter(None, (self._warning, self._uploaded.warning))),
         )
 
-    def _adopt(self, done: _Pass, stored_bytes: int) -> None:
+    def _record_uploaded_pass(self, done: _ReadPassResult, stored_bytes: int) -> None:
         sources = [*done.reused, replace(done.own, stored_bytes=stored_bytes)]
         self._index, self._sources = done.index, [each for each in sources if each.used_bytes]
         self._uploaded, self._staged = done, None
@@ -165,7 +165,7 @@ class FilesBackup:
 
     def _read(
         self, root: Path, name: str, began_s: float, progress: Progress | None, write: Callable[[bytes], object]
-    ) -> _Pass:
+    ) -> _ReadPassResult:
         index, writers = self._open_scratch(), list[IncrementWriter]()
         if self._index is not None:
             self._index.seek(0)
@@ -187,10 +187,10 @@ class FilesBackup:
             return writer
 
         warning = write_archive(root, write, "zstd", make_writer)
-        used = writers[0].map_used_bytes()
+        used = writers[0].get_used_bytes_by_source()
         reused = [replace(each, used_bytes=used.get(each.name, 0)) for each in self._sources]
         own = BlockSource(name=name, stored_bytes=0, size_bytes=used[name], used_bytes=used[name])
-        return _Pass(index, reused, own, writers[0].files, warning)
+        return _ReadPassResult(index, reused, own, writers[0].files, warning)
 
 
 def _estimate_bytes(root: Path) -> int:

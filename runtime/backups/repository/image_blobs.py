@@ -27,13 +27,13 @@ import zstandard
 
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
+from runtime.backups.repository.names import IMAGES, LAYERS, make_blob_name
 from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES, SealedStore
 from runtime.registry.digests import DIGEST, WrongDigest, compute_digest
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import StoreError
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()
 
@@ -93,10 +93,14 @@ class BlobFolder:
     async def measure(self, digest: str) -> int | None:
         """Return the stored size of a blob, or None if any of its objects is missing or marked as damaged."""
         with suppress(RepositoryDamaged):
-            names = [name_blob(each) for each in await self._list_parts(digest)]
-            if all(map(self._is_intact, names)) and not self._is_damaged(name_blob(digest) + _PARTS):
+            names = [make_blob_name(each) for each in await self._list_parts(digest)]
+            if all(map(self._is_intact, names)) and not self._is_damaged(make_blob_name(digest) + _PARTS):
                 return sum(self._sizes[name] for name in names)
-        return None if self._is_damaged(_name_whole(digest)) else self._whole_sizes.get(name_blob(digest))
+        return (
+            None
+            if self._is_damaged(_make_unsplit_marker_name(digest))
+            else self._whole_sizes.get(make_blob_name(digest))
+        )
 
     async def recheck(self, digest: str) -> None:
         """Reread a blob's objects that are marked as damaged, in case they were put back, and unmark the intact ones.
@@ -106,33 +110,38 @@ class BlobFolder:
         intact = []
         with suppress(RepositoryDamaged):
             parts = await self._list_parts(digest)
-            intact += [name_blob(digest) + _PARTS] * (len(parts) > 1)
+            intact += [make_blob_name(digest) + _PARTS] * (len(parts) > 1)
             for part in parts:
-                if self._is_damaged(name_blob(part)):
+                if self._is_damaged(make_blob_name(part)):
                     await self._read_part(part)
-                    intact.append(name_blob(part))
-        if self._is_damaged(_name_whole(digest)) and self._whole_sizes.get(name_blob(digest), 0) <= MAX_OBJECT_BYTES:
+                    intact.append(make_blob_name(part))
+        if (
+            self._is_damaged(_make_unsplit_marker_name(digest))
+            and self._whole_sizes.get(make_blob_name(digest), 0) <= MAX_OBJECT_BYTES
+        ):
             with suppress(RepositoryDamaged):
-                async for _ in self._read_whole(digest):
+                async for _ in self._read_unsplit_blob(digest):
                     continue
-                intact.append(_name_whole(digest))
+                intact.append(_make_unsplit_marker_name(digest))
         for name in filter(self._is_damaged, intact):
-            with tolerate_refusal(self._layers.describe(name)):
+            with ignore_rejected_write(self._layers.describe(name)):
                 await self._mark_replaced(name)
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
 
     async def list_damaged(self, digest: str) -> list[str]:
         """Return the locations of the missing or damaged objects that make `measure` reject a blob."""
-        name = name_blob(digest)
+        name = make_blob_name(digest)
         if name in self._whole_sizes:
             return [self._whole.describe(name)]
         with suppress(RepositoryDamaged):
-            if parts := [each for each in map(name_blob, await self._list_parts(digest)) if not self._is_intact(each)]:
+            if parts := [
+                each for each in map(make_blob_name, await self._list_parts(digest)) if not self._is_intact(each)
+            ]:
                 return list(map(self._layers.describe, parts))
         return [self._layers.describe(name + _PARTS)]
 
     async def _list_parts(self, digest: str) -> list[str]:
-        if (name := name_blob(digest) + _PARTS) not in self._sizes:
+        if (name := make_blob_name(digest) + _PARTS) not in self._sizes:
             return [digest]
         if digest not in self._parts:
             try:
@@ -153,9 +162,9 @@ class BlobFolder:
 
     def list_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes, None]]]:
         """Return a reader for each stored form of a blob. Readers mark damage, so that the next backup repairs it."""
-        name = name_blob(digest)
+        name = make_blob_name(digest)
         has_parts = name in self._sizes or name + _PARTS in self._sizes
-        readers = [self._read_parts] * has_parts + [self._read_whole] * (name in self._whole_sizes)
+        readers = [self._read_parts] * has_parts + [self._read_unsplit_blob] * (name in self._whole_sizes)
         return [partial(each, digest) for each in readers]
 
     async def _read_parts(self, digest: str) -> AsyncGenerator[bytes, None]:
@@ -163,7 +172,7 @@ class BlobFolder:
             yield await self._read_part(part)
 
     async def _read_part(self, digest: str) -> bytes:
-        name = name_blob(digest)
+        name = make_blob_name(digest)
         try:
             data = await trio.to_thread.run_sync(
                 _decompress_verified, await self._layers.get(name, _MAX_OBJECT_BYTES), digest
@@ -181,20 +190,25 @@ class BlobFolder:
         A normal reader stops at the first damaged part, but a single backup should replace them all.
         """
         for part in self._parts.get(digest, ()) if self._is_own else ():
-            if self._is_intact(name_blob(part)):
+            if self._is_intact(make_blob_name(part)):
                 with suppress(RepositoryDamaged):
                     await self._read_part(part)
 
-    async def _read_whole(self, digest: str) -> AsyncGenerator[bytes, None]:
+    async def _read_unsplit_blob(self, digest: str) -> AsyncGenerator[bytes, None]:
         try:
-            async with self._whole.read(name_blob(digest)) as pieces, aclosing(_verify(pieces, digest)) as verified:
+            async with (
+                self._whole.read(make_blob_name(digest)) as pieces,
+                aclosing(_verify_stream_digest(pieces, digest)) as verified,
+            ):
                 async for piece in verified:
                     yield piece
         except (RepositoryDamaged, WrongDigest) as error:
-            await self._mark_damaged(_name_whole(digest))
+            await self._mark_damaged(_make_unsplit_marker_name(digest))
             if isinstance(error, RepositoryDamaged):
                 raise
-            raise RepositoryDamaged(f"{self._whole.describe(name_blob(digest))} does not match its digest") from error
+            raise RepositoryDamaged(
+                f"{self._whole.describe(make_blob_name(digest))} does not match its digest"
+            ) from error
 
     async def write(self, pieces: AsyncIterator[bytes]) -> tuple[str, int]:
         """Upload the parts of a blob that are missing or damaged, and return its digest and size."""
@@ -204,32 +218,32 @@ class BlobFolder:
             await self._put(name, await trio.to_thread.run_sync(_compress, data))
             slots.release()
 
-        async with open_plain_nursery() as nursery, aclosing(_split(pieces)) as split:
+        async with open_first_error_nursery() as nursery, aclosing(_split_into_parts(pieces)) as split:
             async for data in split:
                 await trio.to_thread.run_sync(checksum.update, data)
                 part, size = await trio.to_thread.run_sync(compute_digest, data), size + len(data)
-                if not self._is_intact(name_blob(part)) and part not in parts:
+                if not self._is_intact(make_blob_name(part)) and part not in parts:
                     await slots.acquire()
-                    nursery.start_soon(upload, name_blob(part), data)
+                    nursery.start_soon(upload, make_blob_name(part), data)
                 parts.append(part)
         digest = f"sha256:{checksum.hexdigest()}"
-        if len(parts) > 1 and not self._is_intact(name := name_blob(digest) + _PARTS):
+        if len(parts) > 1 and not self._is_intact(name := make_blob_name(digest) + _PARTS):
             await self._put(name, "\n".join(parts).encode())
             self._parts[digest] = parts
         return digest, size
 
-    async def write_known(self, pieces: AsyncIterator[bytes], digest: str, size: int) -> None:
+    async def write_with_digest(self, pieces: AsyncIterator[bytes], digest: str, size: int) -> None:
         """Upload a blob with a known digest, in a format that all nodes can read.
 
         Raises WrongDigest, without storing the blob, if the content does not match.
         """
-        async with aclosing(_verify(pieces, digest)) as verified:
+        async with aclosing(_verify_stream_digest(pieces, digest)) as verified:
             if self._repository.writes_restic:
                 await self.write(verified)
             else:
-                store, name = self._repository.open_folder(IMAGES, expected_bytes=size), name_blob(digest)
+                store, name = self._repository.open_folder(IMAGES, expected_bytes=size), make_blob_name(digest)
                 self._whole_sizes[name] = await store.write(name, verified)
-                await self._mark_replaced(_name_whole(digest))
+                await self._mark_replaced(_make_unsplit_marker_name(digest))
 
     async def _put(self, name: str, data: bytes) -> None:
         self._sizes[name] = await self._layers.put(name, data)
@@ -309,7 +323,7 @@ class ImageBlobs:
             return [name for folder in (await self._list_folders())[:1] for name in await folder.list_damaged(digest)]
         return []
 
-    async def require_listed(self, points: Iterable[RecoveryPoint]) -> None:
+    async def require_blobs_present(self, points: Iterable[RecoveryPoint]) -> None:
         """Raise ObjectLost if a blob of a complete recovery point is missing.
 
         Without the blob's parts list, its parts would look unused and be pruned.
@@ -354,8 +368,8 @@ class ImageBlobs:
             raise
 
 
-def _name_whole(digest: str) -> str:
-    return f"{name_blob(digest)}.whole"
+def _make_unsplit_marker_name(digest: str) -> str:
+    return f"{make_blob_name(digest)}.whole"
 
 
 def _compress(data: bytes) -> bytes:
@@ -371,7 +385,7 @@ def _decompress_verified(packed: bytes, digest: str) -> bytes | None:
     return data if compute_digest(data) == digest else None
 
 
-async def _split(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _split_into_parts(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Regroup chunks into parts of PART_BYTES, yielding at least one part.
 
     The last part is yielded only if `pieces` ends without an error.
@@ -385,7 +399,7 @@ async def _split(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     yield bytes(ahead)
 
 
-async def _verify(pieces: AsyncIterator[bytes], digest: str) -> AsyncGenerator[bytes, None]:
+async def _verify_stream_digest(pieces: AsyncIterator[bytes], digest: str) -> AsyncGenerator[bytes, None]:
     checksum = hashlib.sha256()
     async for piece in pieces:
         await trio.to_thread.run_sync(checksum.update, piece)

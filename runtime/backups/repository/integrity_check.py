@@ -13,10 +13,10 @@ from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.inventory import Inventory, StackFolders
 from runtime.backups.repository.last_check import LastCheck, is_due
 from runtime.backups.repository.restic.blobs import open_blobs
-from runtime.backups.repository.restic.losses import map_losses
-from runtime.backups.repository.restic.store import SNAPSHOTS, run_each
+from runtime.backups.repository.restic.losses import map_lost_packs_by_tree
+from runtime.backups.repository.restic.store import SNAPSHOTS, run_each_concurrently
 from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES
-from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.retries import ignore_rejected_write
 
 
 class StackIntegrityCheck:
@@ -59,7 +59,7 @@ class StackIntegrityCheck:
         data, restic = self._folders.data, self._folders.restic
         return {
             key: (*(restic.describe(SNAPSHOTS, name) for name in each.snapshots), *map(data.describe, each.objects))
-            for key, each in found.list_orphans(self._before_s).items()
+            for key, each in found.list_orphaned_settings(self._before_s).items()
         }
 
     async def _read_small_objects(self, found: Inventory) -> None:
@@ -83,7 +83,9 @@ class StackIntegrityCheck:
                 if name in found.marked:
                     intact[name] = True
 
-        await run_each(read, sorted(name for name in names if found.objects.get(name, math.inf) <= MAX_OBJECT_BYTES), 8)
+        await run_each_concurrently(
+            read, sorted(name for name in names if found.objects.get(name, math.inf) <= MAX_OBJECT_BYTES), 8
+        )
         self._last.intact = intact
 
     async def _repair_snapshots(self, points: Sequence[RecoveryPoint]) -> None:
@@ -93,10 +95,10 @@ class StackIntegrityCheck:
         async def repair(point: RecoveryPoint) -> None:
             intact = [name for name in point.snapshots if await store.read_snapshot(name) is not None]
             if len(intact) < len(point.snapshots) and point.id in (await folders.manifests.read_all(folders.name)).ids:
-                with tolerate_refusal(str(store)):
-                    await store.provide_snapshots([point], intact)
+                with ignore_rejected_write(str(store)):
+                    await store.write_missing_snapshots([point], intact)
 
-        await run_each(repair, points)
+        await run_each_concurrently(repair, points)
 
     async def _check_trees(self, points: Sequence[RecoveryPoint]) -> None:
         last, store = self._last, self._folders.restic
@@ -108,7 +110,9 @@ class StackIntegrityCheck:
                 return
         async with open_blobs(store, self._folders.scratch) as blobs:
             blobs.uses_cached_trees = True
-            losses = await map_losses(blobs, {data.tree for each in points for data in each.snapshots.values()})
+            losses = await map_lost_packs_by_tree(
+                blobs, {data.tree for each in points for data in each.snapshots.values()}
+            )
             whole = []
             for point in points:
                 if lost := {name for data in point.snapshots.values() for name in losses.get(data.tree, ())}:

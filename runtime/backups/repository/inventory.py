@@ -23,9 +23,9 @@ from pathlib import Path
 
 from consensus.model.recovery_point import POINT_ID, RecoveryPoint, parse_id_time
 from runtime.backups.repository.manifests import Manifests, PointListing
-from runtime.backups.repository.restic.store import SNAPSHOTS, ResticStore, Snapshot, run_each
+from runtime.backups.repository.restic.store import SNAPSHOTS, ResticStore, Snapshot, run_each_concurrently
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.retries import ignore_rejected_write
 
 EXPIRED, FAILED = ".expired", ".failed"
 DAMAGED = ".damaged"
@@ -36,7 +36,7 @@ _SHORT_ID_LENGTH = 8
 """The length of IDs in the output of `restic snapshots`."""
 
 
-def parse_run(name: str) -> str:
+def parse_point_id(name: str) -> str:
     """Return the recovery point ID at the start of an object's name, or ""."""
     return match[0] if (match := re.match(POINT_ID, name)) else ""
 
@@ -76,20 +76,20 @@ class Inventory:
     snapshots: dict[str, int] = field(default_factory=dict)
     strays: dict[str, Snapshot | None] = field(default_factory=dict)
 
-    def list_released(self) -> set[str]:
+    def list_tombstoned(self) -> set[str]:
         """Return the point IDs and object names whose tombstones are in effect."""
         return {each.rpartition(".")[0] for each in self.tombstones} - self.listing.ids - self.listing.pinned
 
-    def list_orphans(self, before_s: float) -> dict[str, Orphan]:
+    def list_orphaned_settings(self, before_s: float) -> dict[str, Orphan]:
         """Return the orphans by point ID, except for backups that began after `before_s` and may still be running.
 
         A snapshot that is damaged, or that a user made or changed with restic, is keyed by its short ID.
         """
-        listed, pinned, needed = self.listing.ids, self.listing.pinned, list_objects(self.listing.points)
-        explained = listed | self.list_released()
+        listed, pinned, needed = self.listing.ids, self.listing.pinned, list_needed_objects(self.listing.points)
+        explained = listed | self.list_tombstoned()
         orphans = defaultdict(Orphan, {run: Orphan() for run in pinned - listed})
         for name in sorted(self.objects.keys() - needed - explained):
-            if (run := parse_run(name)) and run not in explained:
+            if (run := parse_point_id(name)) and run not in explained:
                 orphans[run].objects.append(name)
         for name, snapshot in sorted(self.strays.items()):
             if snapshot is None or not snapshot.run or (snapshot.original and snapshot.run not in listed):
@@ -99,7 +99,7 @@ class Inventory:
         return {
             key: orphan
             for key, orphan in sorted(orphans.items())
-            if key in pinned or orphan.was_completed or not parse_run(key) or began_before(key, before_s)
+            if key in pinned or orphan.was_completed or not parse_point_id(key) or began_before(key, before_s)
         }
 
 
@@ -119,7 +119,7 @@ class StackFolders:
         They are listed in this order, so that a concurrent prune causes no false orphans.
         """
         listing, sizes = await self.manifests.read_all(self.name, reread=reread), await self.data.list_sizes()
-        tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_run(name)}
+        tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_point_id(name)}
         marked = {name.removesuffix(DAMAGED) for name in sizes if name.endswith(DAMAGED)}
         objects = {name: size for name, size in sizes.items() if not name.endswith((EXPIRED, FAILED, DAMAGED))}
         found = Inventory(listing, objects, tombstones, marked)
@@ -132,12 +132,12 @@ class StackFolders:
         if with_snapshots:
             found.snapshots = await self.restic.list_sizes(SNAPSHOTS)
             named = {name for point in listing.points for name in point.snapshots}
-            await run_each(read_stray, sorted(found.snapshots.keys() - named))
+            await run_each_concurrently(read_stray, sorted(found.snapshots.keys() - named))
         return found
 
     async def warn_of_absent(self, after: str, until_s: float) -> list[str]:
         """Return a warning if a point newer than the ID `after`, up to `until_s`, has data but no manifest."""
-        orphans = (await self.take_inventory(with_snapshots=False)).list_orphans(math.inf)
+        orphans = (await self.take_inventory(with_snapshots=False)).list_orphaned_settings(math.inf)
         absent = [key for key, each in orphans.items() if each.was_completed and parse_id_time(key) <= until_s]
         if (newest := max(absent, default="")) <= after:
             return []
@@ -148,10 +148,10 @@ class StackFolders:
 
     async def write_tombstones(self, names: Iterable[str]) -> None:
         """Write tombstones, ignoring a refusal, because a full store must still be prunable."""
-        with tolerate_refusal(self.data.describe("")):
-            await run_each(self.data.touch, sorted(names))
+        with ignore_rejected_write(self.data.describe("")):
+            await run_each_concurrently(self.data.touch, sorted(names))
 
 
-def list_objects(points: Iterable[RecoveryPoint]) -> set[str]:
+def list_needed_objects(points: Iterable[RecoveryPoint]) -> set[str]:
     """Return the objects that these points need in their stack's data folder."""
     return {name for point in points for name in point.objects}

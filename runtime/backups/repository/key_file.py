@@ -16,7 +16,7 @@ from nacl.secret import SecretBox
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, WrongPassphrase
 from runtime.volumes.archives import sealing
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 
 KEY_FILE = "hivemind-repository.json"
 FORMAT = 1
@@ -24,11 +24,11 @@ KEY_BYTES = 32
 _MAX_BYTES = 64 << 10
 
 
-class _Versioned(Struct, frozen=True):
+class _FormatHeader(Struct, frozen=True):
     format: int
 
 
-class KeyFile(_Versioned, frozen=True):
+class KeyFile(_FormatHeader, frozen=True):
     """The content of the key file.
 
     `checksum` distinguishes a damaged file from a wrong passphrase, and lets nodes verify the file without the
@@ -41,7 +41,7 @@ class KeyFile(_Versioned, frozen=True):
     checksum: str
 
 
-def identify_key(key: bytes) -> str:
+def derive_repository_id(key: bytes) -> str:
     """Return the public id of the repository with this key."""
     return hashlib.blake2b(key=key, digest_size=8, person=b"hivemind-id").hexdigest()
 
@@ -61,14 +61,14 @@ def normalize_passphrase(passphrase: str) -> bytes:
     return text.encode()
 
 
-async def _derive_box(passphrase: str, salt: bytes) -> SecretBox:
+async def _derive_secret_box(passphrase: str, salt: bytes) -> SecretBox:
     return SecretBox((await trio.to_thread.run_sync(sealing.derive_key, normalize_passphrase(passphrase), salt)).secret)
 
 
 async def wrap_key(key: bytes, passphrase: str) -> KeyFile:
     """Encrypt the repository's key with the passphrase. Raises StoreError."""
-    repository_id, salt = identify_key(key), secrets.token_bytes(sealing.SALT_BYTES)
-    wrapped = bytes((await _derive_box(passphrase, salt)).encrypt(key))
+    repository_id, salt = derive_repository_id(key), secrets.token_bytes(sealing.SALT_BYTES)
+    wrapped = bytes((await _derive_secret_box(passphrase, salt)).encrypt(key))
     return KeyFile(FORMAT, repository_id, salt, wrapped, _compute_checksum(repository_id, salt, wrapped))
 
 
@@ -79,11 +79,11 @@ async def unwrap_key(location: Location, passphrase: str) -> bytes:
     """
     file = await read_key_file(location)
     try:
-        key = (await _derive_box(passphrase, file.salt)).decrypt(file.key)
+        key = (await _derive_secret_box(passphrase, file.salt)).decrypt(file.key)
     except CryptoError:
         raise WrongPassphrase(f"wrong passphrase for the backup repository at {location}") from None
-    if len(key) != KEY_BYTES or identify_key(key) != file.id:
-        raise _report_damage(location, "its key does not match its id")
+    if len(key) != KEY_BYTES or derive_repository_id(key) != file.id:
+        raise _make_damaged_key_error(location, "its key does not match its id")
     return key
 
 
@@ -97,23 +97,23 @@ async def write_key_file(location: Location, file: KeyFile) -> None:
 async def read_key_file(location: Location) -> KeyFile:
     """Read and validate the key file. Raises NoRepository, RepositoryDamaged or StoreError."""
     try:
-        data = await read_start(location.open(), KEY_FILE, _MAX_BYTES)
+        data = await read_first_bytes(location.open(), KEY_FILE, _MAX_BYTES)
     except ObjectMissing:
         raise NoRepository(f"there is no backup repository at {location}: {KEY_FILE} is missing") from None
     except ObjectUnreadable as error:
         raise ObjectUnreadable(f"{location}/{KEY_FILE} cannot be read: {error}") from error
     try:
-        if (version := msgspec.json.decode(data, type=_Versioned).format) != FORMAT:
+        if (version := msgspec.json.decode(data, type=_FormatHeader).format) != FORMAT:
             raise StoreError(f"the backup repository at {location} has format {version}; upgrade Hivemind to use it")
         file = msgspec.json.decode(data, type=KeyFile)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise _report_damage(location, error) from error
+        raise _make_damaged_key_error(location, error) from error
     if file.checksum != _compute_checksum(file.id, file.salt, file.key):
-        raise _report_damage(location, "its checksum is wrong")
+        raise _make_damaged_key_error(location, "its checksum is wrong")
     return file
 
 
-def _report_damage(location: Location, reason: object) -> RepositoryDamaged:
+def _make_damaged_key_error(location: Location, reason: object) -> RepositoryDamaged:
     return RepositoryDamaged(
         f"{location}/{KEY_FILE} is damaged: {reason}. In a cluster that uses this repository,"
         " `hivemind backup passphrase` rewrites it"

@@ -13,18 +13,18 @@ from consensus.model.recovery_point import (
     POINT_ID,
     NoSuchPoint,
     RecoveryPoint,
-    find_time_limit,
     matches_id,
     parse_id_time,
+    parse_selector_cutoff,
     select_point,
     sort_points,
 )
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.pins import Marker, map_markers
+from runtime.backups.repository.pins import PinMarker, group_markers_by_manifest
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import StoreError
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 _NAME = re.compile(rf"(?P<stack>.+)\.(?P<id>{POINT_ID})")
 _MAX_BYTES = 16 << 20
@@ -53,7 +53,7 @@ class PointListing(Struct, frozen=True):
 
     def select(self, wanted: str | None) -> RecoveryPoint:
         """Like `select_point`, but raise RepositoryDamaged instead of silently skipping a damaged point."""
-        limit_s = find_time_limit(wanted)
+        limit_s = parse_selector_cutoff(wanted)
         matching = [
             each
             for each in self.damaged
@@ -70,7 +70,7 @@ class PointListing(Struct, frozen=True):
         return point
 
 
-def name_manifest(point: RecoveryPoint) -> str:
+def make_manifest_name(point: RecoveryPoint) -> str:
     return f"{point.name}.{point.id}"
 
 
@@ -90,7 +90,10 @@ class Manifests:
         With `reread`, the cache is bypassed, so that damage since an earlier call is found too.
         """
         listed = await self._store.list_sizes()
-        names, markers = {name: match for name in listed if (match := _NAME.fullmatch(name))}, map_markers(listed)
+        names, markers = (
+            {name: match for name in listed if (match := _NAME.fullmatch(name))},
+            group_markers_by_manifest(listed),
+        )
         self._cache = {name: point for name, point in self._cache.items() if name in names}
         points, damaged, pinned = list[RecoveryPoint](), dict[str, str](), set[str]()
 
@@ -109,12 +112,12 @@ class Manifests:
             if stack in (None, owner["stack"]) and await self._is_pinned(markers[owner[0]]):
                 pinned.add(owner["id"])
         wanted = iter([name for name, match in names.items() if stack in (None, match["stack"])])
-        async with open_plain_nursery() as nursery:
+        async with open_first_error_nursery() as nursery:
             for _ in range(_PARALLEL_READS):
                 nursery.start_soon(read_each, wanted)
         return PointListing(sort_points(points), damaged, frozenset(pinned))
 
-    async def _is_pinned(self, newest_first: Sequence[Marker]) -> bool:
+    async def _is_pinned(self, newest_first: Sequence[PinMarker]) -> bool:
         """Return whether the markers leave a point pinned.
 
         Any pin marker counts, but an unpin marker counts only if it was written with the repository's key.
@@ -132,29 +135,31 @@ class Manifests:
 
         A prune that has not finished yet notices the pin in `remove_unpinned`, and keeps the point.
         """
-        has_changed = await self.write_marker(name := name_manifest(point), is_pinned=is_pinned)
+        has_changed = await self.write_pin_marker(name := make_manifest_name(point), is_pinned=is_pinned)
         if name not in await self._store.list_sizes():
             if has_changed and is_pinned:
-                await self.write_marker(name, is_pinned=False)
+                await self.write_pin_marker(name, is_pinned=False)
             raise NoSuchPoint(f"recovery point {point.id} was deleted meanwhile")
 
-    async def write_marker(self, name: str, *, is_pinned: bool) -> bool:
+    async def write_pin_marker(self, name: str, *, is_pinned: bool) -> bool:
         """Pin or unpin the manifest `name`, which need not exist, and return whether anything changed."""
-        markers = map_markers(await self._store.list_sizes()).get(name, ())
+        markers = group_markers_by_manifest(await self._store.list_sizes()).get(name, ())
         if await self._is_pinned(markers) == is_pinned:
             return False
         # A pin is stored twice, so that the loss of one object does not expire the point.
         for step in (1, 2) if is_pinned else (1,):
-            marker = Marker(step + (markers[0].number if markers else 0), is_pinned, name)
+            marker = PinMarker(step + (markers[0].number if markers else 0), is_pinned, name)
             await self._store.put(marker.name, marker.name.encode())
         return True
 
-    async def duplicate_pins(self, names: Collection[str]) -> None:
+    async def add_redundant_pin_markers(self, names: Collection[str]) -> None:
         """Add the redundant second marker to these manifests' pins, if it was lost or version 0.7.0 wrote only one."""
-        for name, (newest, *older) in map_markers(await self._store.list_sizes() if names else ()).items():
+        for name, (newest, *older) in group_markers_by_manifest(
+            await self._store.list_sizes() if names else ()
+        ).items():
             if name in names and newest.is_pin and not (older and older[0].is_pin):
                 copy = newest._replace(number=newest.number + 1)
-                with tolerate_refusal(self.describe(copy.name)):
+                with ignore_rejected_write(self.describe(copy.name)):
                     await self._store.put(copy.name, copy.name.encode())
 
     def describe(self, name: str) -> str:
@@ -162,7 +167,7 @@ class Manifests:
 
     async def remove_damaged(self, name: str) -> None:
         """Delete a damaged or missing manifest and its markers. The caller must check that it is not pinned."""
-        markers = map_markers(await self._store.list_sizes()).get(name, [])
+        markers = group_markers_by_manifest(await self._store.list_sizes()).get(name, [])
         await self._store.remove_many([name, *(each.name for each in reversed(markers))])
 
     async def remove_unpinned(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
@@ -172,12 +177,12 @@ class Manifests:
         """
 
         async def list_unpinned(among: Sequence[RecoveryPoint]) -> tuple[list[RecoveryPoint], list[str]]:
-            markers = map_markers(await self._store.list_sizes()) if among else {}
-            free = [each for each in among if not await self._is_pinned(markers.get(name_manifest(each), ()))]
-            return free, [marker.name for each in free for marker in markers.get(name_manifest(each), ())]
+            markers = group_markers_by_manifest(await self._store.list_sizes()) if among else {}
+            free = [each for each in among if not await self._is_pinned(markers.get(make_manifest_name(each), ()))]
+            return free, [marker.name for each in free for marker in markers.get(make_manifest_name(each), ())]
 
         removed, _ = await list_unpinned(points)
-        await self._store.remove_many([name_manifest(each) for each in removed])
+        await self._store.remove_many([make_manifest_name(each) for each in removed])
         free, markers = await list_unpinned(removed)
         for point in (each for each in removed if each not in free):
             # It was pinned between the listing and the deletion.
@@ -192,7 +197,7 @@ class Manifests:
         return point
 
     async def write(self, point: RecoveryPoint) -> None:
-        name, data = name_manifest(point), msgspec.json.encode(point)
+        name, data = make_manifest_name(point), msgspec.json.encode(point)
         # A manifest that could not be read back must not count as a backup.
         if len(data) > _MAX_BYTES:
             raise StoreError(f"the manifest of {point.name} exceeds the limit of {_MAX_BYTES >> 20} MiB")
@@ -205,6 +210,6 @@ class Manifests:
             point = msgspec.json.decode(data, type=RecoveryPoint)
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise RepositoryDamaged(f"{self._store.describe(name)} is not a valid manifest: {error}") from error
-        if (name_manifest(point), point.incarnation) != (name, self._incarnation):
+        if (make_manifest_name(point), point.incarnation) != (name, self._incarnation):
             raise RepositoryDamaged(f"{self._store.describe(name)} describes a different recovery point")
         return point

@@ -18,7 +18,7 @@ POINTS = "points"
 """The folder of manifests."""
 
 
-def name_blob(digest: str) -> str:
+def make_blob_name(digest: str) -> str:
     """Return the object name for a blob's digest. Raises StoreError if the digest is invalid.
 
     The colon is replaced, because it is not valid in file names on SMB shares and Windows.
@@ -28,19 +28,19 @@ def name_blob(digest: str) -> str:
     return digest.replace(":", "-")
 
 
-def mark_owner(incarnation: str) -> str:
+def make_wal_owner_prefix(incarnation: str) -> str:
     """Return the name prefix of the WAL objects that one cluster incarnation writes."""
     return hashlib.sha256(incarnation.encode()).hexdigest()[:6]
 
 
-def name_base(point: RecoveryPoint, entry: VolumeEntry) -> BackupName:
+def make_base_backup_name(point: RecoveryPoint, entry: VolumeEntry) -> BackupName:
     """Return the name under which a recovery point's volume appears as a base backup in a WAL catalog."""
     return BackupName(
         text=point.id,
         volume=entry.name,
         began_s=point.at_s,
         number=point.number,
-        owner=mark_owner(point.incarnation),
+        owner=make_wal_owner_prefix(point.incarnation),
         line=entry.line,
         dump="",
         compression="zstd",

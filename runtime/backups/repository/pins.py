@@ -16,7 +16,7 @@ from typing import NamedTuple
 _NAME = re.compile(r"(?P<manifest>.+)\.(?P<action>pin|unpin)-(?P<number>[1-9][0-9]{0,17})")
 
 
-class Marker(NamedTuple):
+class PinMarker(NamedTuple):
     """A pin or unpin marker. If two concurrent markers have the same number, the pin sorts last and wins."""
 
     number: int
@@ -28,9 +28,9 @@ class Marker(NamedTuple):
         return f"{self.manifest}.{'pin' if self.is_pin else 'unpin'}-{self.number}"
 
 
-def map_markers(names: Iterable[str]) -> dict[str, list[Marker]]:
+def group_markers_by_manifest(names: Iterable[str]) -> dict[str, list[PinMarker]]:
     """Group the markers among a folder's object names by manifest, newest first."""
-    markers: dict[str, list[Marker]] = defaultdict(list)
+    markers: dict[str, list[PinMarker]] = defaultdict(list)
     for match in filter(None, map(_NAME.fullmatch, names)):
-        markers[match["manifest"]].append(Marker(int(match["number"]), match["action"] == "pin", match["manifest"]))
+        markers[match["manifest"]].append(PinMarker(int(match["number"]), match["action"] == "pin", match["manifest"]))
     return {manifest: sorted(own, reverse=True) for manifest, own in markers.items()}

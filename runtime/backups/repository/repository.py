@@ -46,20 +46,20 @@ from runtime.backups.repository.errors import (
     suggest_removal,
 )
 from runtime.backups.repository.expiry import (
-    Pruned,
+    PruneResult,
     StackPrune,
     expire_points,
     expire_unlisted,
     open_pruner,
     require_intact,
 )
-from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
+from runtime.backups.repository.files import FilesBackup, Progress, check_objects, make_object_name, read_tar
 from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.integrity_check import StackIntegrityCheck
 from runtime.backups.repository.inventory import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.backups.repository.last_check import LastCheck, is_due, is_small
-from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
+from runtime.backups.repository.manifests import Manifests, PointListing, make_manifest_name
 from runtime.backups.repository.restic import reading
 from runtime.backups.repository.restic.backup import SnapshotBackup
 from runtime.backups.repository.restic.blobs import Blobs, open_blobs
@@ -72,11 +72,11 @@ from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
-from runtime.volumes.backups.retries import fail_fast, tolerate_refusal
+from runtime.volumes.backups.retries import fail_fast, ignore_rejected_write
 from runtime.volumes.backups.s3_addresses import Resolve
-from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 from runtime.volumes.thread_streams import iterate_in_thread, open_chunks, rechunk
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 _POINTS, _DATA = "points", "data"
 CONTENTS_FILE = "stack.json"
@@ -84,7 +84,7 @@ CONTENTS_FILE = "stack.json"
 PROBE_PREFIX = "hivemind-probe-"
 
 
-class Unlisted(Struct, frozen=True):
+class OrphanOrDamagedPoint(Struct, frozen=True):
     """Identifies orphaned data of the stack `name`, or a recovery point whose manifest is damaged."""
 
     incarnation: str
@@ -108,7 +108,7 @@ class Repository:
 
     def __init__(self, location: Location, key: bytes, incarnation: str = "", cache: Path | None = None) -> None:
         self.location, self.key, self.incarnation = location, key, incarnation
-        self.id = key_file.identify_key(key)
+        self.id = key_file.derive_repository_id(key)
         self.writes_restic, self.is_append_only = True, False
         self._manifests: dict[str, Manifests] = {}
         self._checks: dict[str, LastCheck] = defaultdict(LastCheck)
@@ -125,7 +125,7 @@ class Repository:
         # Key derivation takes long enough for a concurrent request to create the repository first.
         await repository._refuse_existing()
         await key_file.write_key_file(location, wrapped)
-        await repository._restic.set_passkey(passkey)
+        await repository._restic.set_passphrase_hash(passkey)
         return repository
 
     async def _refuse_existing(self) -> None:
@@ -167,17 +167,17 @@ class Repository:
             await key_file.read_key_file(self.location)
         except (NoRepository, RepositoryDamaged, ObjectUnreadable):
             # If the key decrypts a manifest, this location is the right repository.
-            if not (await self._list(None, None, reread=True)).points:
+            if not (await self._list_points(None, None, reread=True)).points:
                 raise
         else:
             await self.check()
         await key_file.write_key_file(self.location, wrapped)
-        await self._restic.set_passkey(passkey)
+        await self._restic.set_passphrase_hash(passkey)
 
     async def enable_restic_access(self, passphrase: str) -> None:
         """Make a repository from an earlier version readable by restic. `passphrase` must already have unlocked it."""
-        if await self._restic.read_passkey() is None:
-            await self._restic.set_passkey(await hash_passphrase(passphrase))
+        if await self._restic.read_passphrase_hash() is None:
+            await self._restic.set_passphrase_hash(await hash_passphrase(passphrase))
 
     async def list_incarnations(self) -> list[str]:
         return await SealedStore(self.location, self.key, [CLUSTERS]).list_folders()
@@ -203,7 +203,7 @@ class Repository:
             yield
         except ObjectCorrupt as error:
             if point.incarnation == self.incarnation and error.name in point.objects:
-                with tolerate_refusal(error.name):
+                with ignore_rejected_write(error.name):
                     await self._open_data(point).touch(error.name + DAMAGED)
             raise
 
@@ -255,12 +255,12 @@ class Repository:
                     blobs, name, volume, point_id, open_scratch=open_scratch, progress=progress, is_excluded=is_excluded
                 )
                 if previous is not None and not is_doubtful:
-                    snapshot.build_on(previous)
+                    snapshot.use_as_base(previous)
                 yield snapshot
             else:
                 backup = FilesBackup(open_store, point_id, open_scratch, progress)
                 if previous is not None and not is_doubtful:
-                    await backup.build_on(previous)
+                    await backup.use_as_base(previous)
                 yield backup
 
     @asynccontextmanager
@@ -268,11 +268,11 @@ class Repository:
         store = self._restic.open(self._require_incarnation(), name, is_writable=True, is_cached=not is_doubtful)
 
         async def initialize() -> None:
-            await store.initialize(await self._restic.read_passkey())
+            await store.initialize(await self._restic.read_passphrase_hash())
 
         await store.prepare()
         async with AsyncExitStack() as stack:
-            async with open_plain_nursery() as nursery:
+            async with open_first_error_nursery() as nursery:
                 nursery.start_soon(initialize)
                 blobs = await stack.enter_async_context(open_blobs(store, self._scratch))
             await blobs.adopt(point_id)
@@ -297,7 +297,7 @@ class Repository:
             async with self.begin_files(name, point_id, None, volume=volume, is_doubtful=is_doubtful) as backup:
                 assert isinstance(backup, SnapshotBackup)
                 return await backup.write_dump(pieces)
-        dump = name_object(point_id, "dump")
+        dump = make_object_name(point_id, "dump")
         size = await self.open_folder(_DATA, name, expected_bytes=expected_bytes).write(dump, pieces)
         return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
 
@@ -311,7 +311,7 @@ class Repository:
 
     async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> StoredData:
         """Store a small object, of up to MAX_OBJECT_BYTES, for a recovery point."""
-        record = name_object(point_id, kind)
+        record = make_object_name(point_id, kind)
         packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, data, is_last=True))
         stored_bytes = await self.open_folder(_DATA, name).put(record, packed)
         return StoredData(name=record, stored_bytes=stored_bytes, size_bytes=len(data))
@@ -339,20 +339,20 @@ class Repository:
         # A prune that mistakes this backup for a failed one either sees the manifest, or has deleted a snapshot by now.
         if point.snapshots and point.snapshots.keys() - (names := await restic.list_sizes(SNAPSHOTS)):
             try:
-                async with open_pruner(self._open_stack(point.name, point.incarnation), point.at_s) as pruner:
-                    await pruner.check_whole(point)
+                async with open_pruner(self._open_stack_folders(point.name, point.incarnation), point.at_s) as pruner:
+                    await pruner.check_point_complete(point)
             except RepositoryDamaged:
-                await self.open_folder(_POINTS).remove(name_manifest(point))
+                await self.open_folder(_POINTS).remove(make_manifest_name(point))
                 raise
-            await restic.provide_snapshots([point], names)
+            await restic.write_missing_snapshots([point], names)
         self._checks[point.name].whole.add(point.id)
         return point
 
     async def list_points(self, name: str | None = None, incarnation: str | None = None) -> PointListing:
         """Return the recovery points, optionally filtered by stack and by incarnation."""
-        return await self._list(name, incarnation, reread=False)
+        return await self._list_points(name, incarnation, reread=False)
 
-    async def _list(self, name: str | None, incarnation: str | None, *, reread: bool) -> PointListing:
+    async def _list_points(self, name: str | None, incarnation: str | None, *, reread: bool) -> PointListing:
         points, damaged, pinned = list[RecoveryPoint](), dict[str, str](), frozenset[str]()
         for each in [incarnation] if incarnation else await self.list_incarnations():
             listing = await self._open_manifests(each).read_all(name, reread=reread)
@@ -370,7 +370,7 @@ class Repository:
         Raises NoSuchPoint if there is none.
         """
         try:
-            return (await self._list(name, incarnation, reread=True)).select(wanted)
+            return (await self._list_points(name, incarnation, reread=True)).select(wanted)
         except NoSuchPoint as error:
             raise NoSuchPoint(f"stack {name!r} in {self.location}: {error}") from None
 
@@ -407,16 +407,16 @@ class Repository:
         """Check the objects that only restic needs for a restore, including all index files."""
         if point.snapshots:
             async with self._open_blobs(point, is_cached=False) as blobs:
-                await reading.check_files(blobs, point.snapshots)
+                await reading.check_restic_compatibility(blobs, point.snapshots)
 
     async def list_objects(self, point: RecoveryPoint) -> dict[str, int]:
-        """Return the size of each pack and other object that holds a point's data, by the name for `read_objects`."""
+        """Return the size of each pack and other object that holds a point's data, by the name for `verify_objects`."""
         if not point.snapshots:
             return point.objects
         async with self._open_blobs(point) as blobs:
             return point.objects | await reading.list_packs(blobs, point.snapshots.values())
 
-    async def read_objects(self, point: RecoveryPoint, names: Collection[str]) -> None:
+    async def verify_objects(self, point: RecoveryPoint, names: Collection[str]) -> None:
         """Download objects, and raise RepositoryDamaged unless each is exactly as it was written."""
         store, plain = self._open_data(point), point.objects.keys() & names
         for name in sorted(plain):
@@ -429,7 +429,7 @@ class Repository:
 
     async def check_manifest(self, point: RecoveryPoint) -> None:
         """Check the manifest and the sizes of its objects. This part of `check_point` takes only a few requests."""
-        await self._open_manifests(point.incarnation).read(name_manifest(point))
+        await self._open_manifests(point.incarnation).read(make_manifest_name(point))
         store = self._open_data(point)
         check_objects(store, point.objects, await store.list_sizes())
 
@@ -443,18 +443,24 @@ class Repository:
         try:
             return await self.read_record(point, point.contents)
         except RepositoryDamaged as error:
-            if salvages and point.project is not None and (copy := await self._read_copy(point, point.project)):
+            if (
+                salvages
+                and point.project is not None
+                and (copy := await self._read_contents_from_project(point, point.project))
+            ):
                 return copy
             advice = (
                 "`--salvage` uses their copy" if point.project else "`backup export --salvage` extracts the volumes"
             )
             raise RepositoryDamaged(f"{error}. It has the specs and secrets; {advice}") from error
 
-    async def _read_copy(self, point: RecoveryPoint, project: StoredData) -> bytes:
+    async def _read_contents_from_project(self, point: RecoveryPoint, project: StoredData) -> bytes:
         """Return the specs and secrets from the project snapshot."""
         async with (
             self._open_blobs(point) as blobs,
-            reading.read_items(blobs, reading.list_entries(blobs, project, f"./{CONTENTS_FILE}")) as items,
+            reading.stream_entries_with_data(
+                blobs, reading.list_entries(blobs, project, f"./{CONTENTS_FILE}")
+            ) as items,
         ):
             return await run_blocking(lambda: b"".join(data for _, data in items))
 
@@ -516,7 +522,7 @@ class Repository:
             if entry.data.tree:
                 blobs = await stack.enter_async_context(self._open_blobs(point))
                 entries = reading.list_entries(blobs, entry.data, f"./{only}" if only else None)
-                items = await stack.enter_async_context(reading.read_items(blobs, entries, lost=lost))
+                items = await stack.enter_async_context(reading.stream_entries_with_data(blobs, entries, lost=lost))
                 tar = rechunk(reading.encode_tar(items), CHUNK_BYTES)
                 packed = _pack_dump(reading.encode_dump(items)) if entry.dump else compress_chunks(tar, "zstd")
             elif entry.dump:
@@ -533,42 +539,42 @@ class Repository:
         """
         return SealedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
 
-    def _open_stack(self, name: str, incarnation: str, *, is_cached: bool = True) -> StackFolders:
+    def _open_stack_folders(self, name: str, incarnation: str, *, is_cached: bool = True) -> StackFolders:
         is_own, open_writable = incarnation == self.incarnation, partial(self._open_writable, incarnation)
         manifests = self._open_manifests(incarnation) if is_own else Manifests(open_writable(_POINTS), incarnation)
         restic = self._restic.open(incarnation, name, is_writable=True, is_cached=is_own and is_cached)
         return StackFolders(name, manifests, open_writable(_DATA, name), restic, self._scratch)
 
-    async def set_pinned(self, point: RecoveryPoint | Unlisted, *, is_pinned: bool) -> None:
+    async def set_pinned(self, point: RecoveryPoint | OrphanOrDamagedPoint, *, is_pinned: bool) -> None:
         """Pin a recovery point to protect it from all deletion, or unpin it. Can raise NoSuchPoint."""
         manifests = Manifests(self._open_writable(point.incarnation, _POINTS), point.incarnation)
-        if isinstance(point, Unlisted):
-            await manifests.write_marker(f"{point.name}.{point.id}", is_pinned=is_pinned)
+        if isinstance(point, OrphanOrDamagedPoint):
+            await manifests.write_pin_marker(f"{point.name}.{point.id}", is_pinned=is_pinned)
         else:
             await manifests.set_pinned(point, is_pinned=is_pinned)
 
-    async def find_unlisted(self, name: str | None = None) -> list[Unlisted]:
+    async def find_orphans_and_damaged(self, name: str | None = None) -> list[OrphanOrDamagedPoint]:
         """Return the orphans and damaged manifests of one stack or of all. A running backup looks like an orphan."""
-        unlisted = list[Unlisted]()
+        unlisted = list[OrphanOrDamagedPoint]()
         for incarnation in await self.list_incarnations():
             for stack in [name] if name else await self._list_stacks(incarnation):
-                found = await self._open_stack(stack, incarnation).take_inventory(reread=True)
-                keys = (*found.list_orphans(math.inf), *found.listing.damaged)
-                unlisted += (Unlisted(incarnation, stack, key) for key in keys)
+                found = await self._open_stack_folders(stack, incarnation).take_inventory(reread=True)
+                keys = (*found.list_orphaned_settings(math.inf), *found.listing.damaged)
+                unlisted += (OrphanOrDamagedPoint(incarnation, stack, key) for key in keys)
         return unlisted
 
     async def _list_stacks(self, incarnation: str) -> list[str]:
         with_data = await self.open_folder(_DATA, incarnation=incarnation).list_folders()
         return sorted({*with_data, *await self._restic.list_stacks(incarnation)})
 
-    async def remove_point(self, point: RecoveryPoint | Unlisted) -> None:
+    async def remove_point(self, point: RecoveryPoint | OrphanOrDamagedPoint) -> None:
         """Delete a recovery point or an orphan at a user's request. Raises PointPinned.
 
         In this incarnation, a running backup may build on the point's data, so deleting the data is left to the next
         prune.
         """
-        folders = self._open_stack(point.name, point.incarnation)
-        if isinstance(point, Unlisted):
+        folders = self._open_stack_folders(point.name, point.incarnation)
+        if isinstance(point, OrphanOrDamagedPoint):
             await expire_unlisted(folders, point.id)
         elif not await expire_points(folders, [point]):
             raise PointPinned(point.name, point.id)
@@ -581,23 +587,23 @@ class Repository:
     async def record_failures(self, name: str, failed: Collection[str]) -> None:
         """Mark these point IDs as failed backups, unless they have a manifest, so that a prune deletes their data."""
         if failed:
-            folders = self._open_stack(name, self._require_incarnation())
+            folders = self._open_stack_folders(name, self._require_incarnation())
             found = await folders.take_inventory(with_snapshots=False)
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
-    async def expect_point(self, name: str, point_id: str) -> None:
+    async def record_expected_point(self, name: str, point_id: str) -> None:
         """Mark a remembered recovery point as an orphan, if its stack has pack files but no manifest at all.
 
         In an unfinished copy of the repository, there may be no other sign that those packs are in use.
         """
-        folders = self._open_stack(name, self._require_incarnation())
+        folders = self._open_stack_folders(name, self._require_incarnation())
         if (await folders.manifests.read_all(name)).ids:
             return
         if not (await folders.restic.list_sizes(DATA) or await folders.restic.list_sizes(INDEX)):
             return
         # A restored cluster remembers a point of its predecessor.
         if point_id not in (await self.list_points(name)).ids:
-            with tolerate_refusal(folders.data.describe(marker := point_id + EXPECTED)):
+            with ignore_rejected_write(folders.data.describe(marker := point_id + EXPECTED)):
                 await folders.data.touch(marker)
 
     async def prune(
@@ -609,7 +615,7 @@ class Repository:
         protect: Collection[str] = (),
         failed: Collection[str] = (),
         resumes: bool = True,
-    ) -> Pruned:
+    ) -> PruneResult:
         """Delete a stack's expired points in this incarnation, their data, and the leftovers of failed backups.
 
         Args:
@@ -619,12 +625,12 @@ class Repository:
             resumes: whether a later backup may reuse the data that failed backups have uploaded since the newest
                 complete point.
         """
-        folders = self._open_stack(name, self._require_incarnation())
+        folders = self._open_stack_folders(name, self._require_incarnation())
         return await StackPrune(folders, self._checks[name], before_s, resumes=resumes).run(keep, protect, failed)
 
     async def repair_index(self, name: str, *, at_s: float) -> None:
         """Repair restic's index of a stack that cannot be pruned now. No data is deleted."""
-        async with open_pruner(self._open_stack(name, self._require_incarnation()), at_s) as pruner:
+        async with open_pruner(self._open_stack_folders(name, self._require_incarnation()), at_s) as pruner:
             await pruner.repair_index()
 
     async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> Findings:
@@ -635,7 +641,7 @@ class Repository:
             is_doubtful: whether to read the small objects of a large stack even if they were read within a day.
         """
         points, last = (await self.list_points(name, self._require_incarnation())).points, self._checks[name]
-        folders = self._open_stack(name, self.incarnation, is_cached=not is_small(points))
+        folders = self._open_stack_folders(name, self.incarnation, is_cached=not is_small(points))
         survey = StackIntegrityCheck(folders, ImageBlobs(self), last, before_s)
         findings = await survey.run(rereads=is_doubtful or is_due(last.read_s, before_s, points))
         # A disk that was unmounted meanwhile must not look like lost data.
@@ -654,9 +660,9 @@ class Repository:
         """
         absent = list[tuple[str, str]]()
         for stack in [name] if name else await self._list_stacks(self.incarnation):
-            found = await self._open_stack(stack, self.incarnation).take_inventory(with_snapshots=False)
+            found = await self._open_stack_folders(stack, self.incarnation).take_inventory(with_snapshots=False)
             require_intact(stack, found.listing)
-            for key, orphan in found.list_orphans(math.inf).items():
+            for key, orphan in found.list_orphaned_settings(math.inf).items():
                 if key in found.listing.pinned or orphan.was_completed:
                     absent.append((stack, key))
         if (listing := await self.list_points(name, self.incarnation)).problems:
@@ -700,7 +706,7 @@ async def _probe(location: Location) -> bool:
     await write_bytes(store, name, data)
     try:
         is_listed = any(each.name == name for each in await store.stored())
-        if not is_listed or await read_start(store, name, len(data) + 1) != data:
+        if not is_listed or await read_first_bytes(store, name, len(data) + 1) != data:
             raise StoreError(f"{location} does not return the test object that was just written")
     finally:
         try:

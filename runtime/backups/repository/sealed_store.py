@@ -13,11 +13,11 @@ from typing import IO, cast
 
 from consensus.model.recovery_point import OBJECT_NAME
 from runtime.backups.repository.errors import ObjectCorrupt, ObjectLost, RepositoryDamaged
-from runtime.backups.repository.unreadable import read_confirmed, rule_out_outage
+from runtime.backups.repository.unreadable import read_and_confirm_damage, rule_out_outage
 from runtime.volumes.archives import sealing
 from runtime.volumes.backups.encrypted_chunks import write_stored
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 from runtime.volumes.results import StoredBackup
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
@@ -106,7 +106,9 @@ class SealedStore:
         key = self._derive_key(name)
         async with AsyncExitStack() as stack:
             try:
-                pieces = await read_confirmed(self._location, lambda: stack.enter_async_context(self._store.read(name)))
+                pieces = await read_and_confirm_damage(
+                    self._location, lambda: stack.enter_async_context(self._store.read(name))
+                )
             except ObjectMissing:
                 raise ObjectLost(f"{self.describe(name)} is missing") from None
             except ObjectUnreadable as error:
@@ -123,7 +125,7 @@ class SealedStore:
             raise ObjectCorrupt(f"{self.describe(name)} is unreadable: {error}", name) from error
 
     async def get(self, name: str, most_bytes: int = MAX_OBJECT_BYTES) -> bytes:
-        if len(data := await read_start(self, name, most_bytes + 1)) > most_bytes:
+        if len(data := await read_first_bytes(self, name, most_bytes + 1)) > most_bytes:
             raise RepositoryDamaged(f"{self.describe(name)} exceeds the limit of {most_bytes} bytes")
         return data
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 from runtime.backups.repository import key_file
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.crypto import Passkey, derive_passkey
-from runtime.backups.repository.restic.store import ResticStore, run_each
+from runtime.backups.repository.restic.store import ResticStore, run_each_concurrently
 from runtime.backups.repository.sealed_store import CLUSTERS, SealedStore, check_name
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import StoreError
@@ -61,7 +61,7 @@ class ResticStores:
     def _open_keys(self) -> SealedStore:
         return SealedStore(self._location, self._key, [_RESTIC], self._check)
 
-    async def read_passkey(self) -> Passkey | None:
+    async def read_passphrase_hash(self) -> Passkey | None:
         """Return the stored passphrase hash, or None if the current passphrase has not been entered in this version."""
         try:
             stored = msgspec.json.decode(await self._open_keys().get(_PASSKEY), type=_StoredPasskey)
@@ -75,16 +75,16 @@ class ResticStores:
         Such a password gives access to the volumes, but only the repository's passphrase may give access to secrets.
         """
         store = self.open(incarnation, stack, is_writable=False)
-        if others := await store.list_other_keys(await self.read_passkey()):
+        if others := await store.list_other_keys(await self.read_passphrase_hash()):
             raise StoreError(
                 f"restic key {min(others)[:8]} may open {store} with another password, so no secrets are stored there."
                 " `hivemind backup passphrase` removes such keys"
             )
 
-    async def set_passkey(self, passkey: Passkey) -> None:
+    async def set_passphrase_hash(self, passkey: Passkey) -> None:
         """Rewrite the key files of all restic repositories, so that only the repository's passphrase opens them."""
         checksum = (await key_file.read_key_file(self._location)).checksum
         await self._open_keys().put(_PASSKEY, msgspec.json.encode(_StoredPasskey(checksum, passkey)))
         for incarnation in await SealedStore(self._location, self._key, [CLUSTERS]).list_folders():
             stores = [self.open(incarnation, each, is_writable=True) for each in await self.list_stacks(incarnation)]
-            await run_each(lambda store: store.replace_keys(passkey), stores)
+            await run_each_concurrently(lambda store: store.replace_keys(passkey), stores)

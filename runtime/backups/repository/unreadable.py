@@ -26,7 +26,7 @@ async def rule_out_outage(location: Location, error: StoreError) -> None:
         raise StoreUnavailable(str(error)) from error
 
 
-async def read_confirmed(location: Location, read: Callable[[], Awaitable[T]]) -> T:
+async def read_and_confirm_damage(location: Location, read: Callable[[], Awaitable[T]]) -> T:
     """Call `read`, and confirm a failure before reporting it as damage.
 
     Raises ObjectUnreadable only for a damaged object, and another StoreError otherwise.

@@ -9,10 +9,10 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable
 
-from consensus.clock_steps import NO_STEPS, Steps
+from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.errors import ObjectLost
-from runtime.backups.repository.names import name_base
+from runtime.backups.repository.names import make_base_backup_name
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.names import BackupName
 
@@ -30,8 +30,8 @@ def list_snapshots(points: Iterable[RecoveryPoint], volume: str) -> list[tuple[R
     return [(point, entry) for point, entry in entries if entry.name == volume and entry.consistency == "snapshot"]
 
 
-def select_bases(
-    snapshots: Iterable[tuple[RecoveryPoint, VolumeEntry]], now_s: float = math.inf, steps: Steps = NO_STEPS
+def select_base_backups(
+    snapshots: Iterable[tuple[RecoveryPoint, VolumeEntry]], now_s: float = math.inf, steps: ClockJumps = NO_STEPS
 ) -> list[BackupName]:
     """Return the volume snapshots that serve as base backups for WAL replay.
 
@@ -42,7 +42,7 @@ def select_bases(
         newer = lines[point.incarnation, entry.line]
         at_s = point.at_s + steps.delay_s(point.at_s)
         if len(newer) < _MIN_BASES or at_s >= min(newer[0].began_s, now_s) - WINDOW_S:
-            newer.append(name_base(point, entry))
+            newer.append(make_base_backup_name(point, entry))
     return [name for names in lines.values() for name in names]
 
 

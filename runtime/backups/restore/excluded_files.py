@@ -16,7 +16,7 @@ from pathlib import Path
 from consensus.model.backup_selection import FileFilter
 from runtime.backups.repository.errors import describe_paths
 from runtime.volumes.archives.attributes import attributes
-from runtime.volumes.archives.tar_writer import OpenFolder, find_data_regions
+from runtime.volumes.archives.tar_writer import SymlinkSafePaths, find_data_regions
 from runtime.volumes.copying.tree_copy import apply_metadata
 
 _DRAFT = ".hivemind-keeping"
@@ -30,7 +30,7 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
     raises OSError.
     """
     waiting, folders, lost = [(".", False)], {"."}, list[str]()
-    with closing(OpenFolder(str(live))) as source, closing(OpenFolder(str(restored))) as target:
+    with closing(SymlinkSafePaths(str(live))) as source, closing(SymlinkSafePaths(str(restored))) as target:
 
         def provide_folder(wanted: str) -> bool:
             parts = wanted.split("/")
@@ -69,7 +69,7 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
     return sorted(lost)
 
 
-def warn_of_unkept(what: str, paths: Sequence[str]) -> list[str]:
+def warn_of_lost_excluded_files(what: str, paths: Sequence[str]) -> list[str]:
     if not paths:
         return []
     reason = "the recovery point has a file in place of their directory"

@@ -15,21 +15,21 @@ import trio
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
-from consensus.model.backup_selection import make_filter
+from consensus.model.backup_selection import make_exclusion_filter
 from consensus.model.copy_record import is_pooled
-from consensus.model.quantity import size_text
+from consensus.model.quantity import format_size
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.task import TaskState
 from consensus.queries.backups.dumps import list_replicas
 from consensus.queries.backups.restores import find_volume, find_volume_key, has_data
-from consensus.queries.stacks.stack_deploys import find_row
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.restoring import is_resumable
-from runtime.backups.restore.excluded_files import keep_excluded, warn_of_unkept
+from runtime.backups.restore.excluded_files import keep_excluded, warn_of_lost_excluded_files
 from runtime.databases.point_replay import plan_replay, run_replay
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
@@ -80,9 +80,9 @@ class Fetcher:
     def _find_key(self, row: Restore, volume: VolumeRestore) -> str:
         return find_volume_key(self._provider.state(), row.stack, volume.name)
 
-    async def name_copy(self, row: Restore, volume: VolumeRestore) -> str:
+    async def choose_copy_name(self, row: Restore, volume: VolumeRestore) -> str:
         """Return the name of the last attempt's copy if its download can be resumed, otherwise a new name."""
-        found = await self._data.find_staged(volume.engine_name) if volume.engine_name else None
+        found = await self._data.find_staging_copy(volume.engine_name) if volume.engine_name else None
         if found is not None and await trio.to_thread.run_sync(is_resumable, Path(found.path)):
             return volume.engine_name
         return self._provider.new_name(self._find_key(row, volume), pooled=volume.pooled)
@@ -97,7 +97,7 @@ class Fetcher:
             ):
                 with disk_errors(volume.name):
                     if origin and not is_filled:
-                        self._claim_space(copy, (await self._data.usage(origin)).size_bytes, tally)
+                        self._reserve_disk_space(copy, (await self._data.usage(origin)).size_bytes, tally)
                         await self._data.copy_files(origin, copy)
                     elif volume.source in ("archive", "dump"):
                         await self._download(row, volume, copy, tally)
@@ -105,9 +105,9 @@ class Fetcher:
             self._promised_bytes.pop(tally, None)
 
     async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: FetchProgress) -> None:
-        repository, point, entry = await self._find_entry(row, volume)
+        repository, point, entry = await self._find_backup_entry(row, volume)
         if entry.dump:
-            self._claim_space(copy, (await _inspect_dump(repository, point, entry))[0], tally)
+            self._reserve_disk_space(copy, (await _inspect_dump(repository, point, entry))[0], tally)
             return
         replay, server = None, self._find_database(row, volume) if volume.replays_wal else None
         if server is not None:
@@ -116,11 +116,11 @@ class Fetcher:
             # Pull the image first, because the download would be useless without it.
             await self._workbench.ensure_image(server)
         if replay is not None and replay.chain.backup != point.id:
-            _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
+            _, point, entry = await self._find_backup_entry(row, volume, replay.chain.backup)
 
         async def reserve(size_bytes: int) -> None:
             present_bytes = (await trio.to_thread.run_sync(contents, Path(copy.path))).size_bytes
-            self._claim_space(copy, max(0, size_bytes - present_bytes), tally)
+            self._reserve_disk_space(copy, max(0, size_bytes - present_bytes), tally)
 
         lost: list[str] | None = [] if row.source.salvages else None
         await repository.restore_files(point, entry, Path(copy.path), tally.add, lost=lost, reserve=reserve)
@@ -139,7 +139,7 @@ class Fetcher:
             await run_replay(self._workbench, replay, server, copy.name)
             tally.until_s = replay.chain.until_ms / 1000
 
-    def _claim_space(self, copy: VolumeState, size_bytes: int, tally: FetchProgress) -> None:
+    def _reserve_disk_space(self, copy: VolumeState, size_bytes: int, tally: FetchProgress) -> None:
         """Reserve disk space, or raise VolumeStorageFull if the data would fill the disk that running apps use.
 
         Space reserved by concurrent fetches counts as used.
@@ -150,7 +150,7 @@ class Fetcher:
         others = sum(max(0, size - each.fetched_bytes) for each, size in self._promised_bytes.items())
         if disks.Disk(disk.total, disk.free - others - size_bytes).room < 1:
             raise VolumeStorageFull(
-                f"the restore needs {size_text(size_bytes + others)} and a reserve in addition to the current data,"
+                f"the restore needs {format_size(size_bytes + others)} and a reserve in addition to the current data,"
                 f" and node {self._provider.node_id} has {disk}"
             )
         self._promised_bytes[tally] = size_bytes
@@ -158,10 +158,10 @@ class Fetcher:
     def _find_database(self, row: Restore, volume: VolumeRestore) -> AppSpec | None:
         if row.contents is not None:
             return row.contents.objects.apps.get(volume.app)
-        app = find_row(self._provider.state(), "apps", row.stack, volume.app)
+        app = find_row_by_name(self._provider.state(), "apps", row.stack, volume.app)
         return None if app is None else app.spec
 
-    async def _find_entry(
+    async def _find_backup_entry(
         self, row: Restore, volume: VolumeRestore, point_id: str = ""
     ) -> tuple[Repository, RecoveryPoint, VolumeEntry]:
         repository = self._repositories.open(row.source.access)
@@ -174,26 +174,26 @@ class Fetcher:
 
     async def keep_excluded(self, row: Restore, volume: VolumeRestore) -> list[str]:
         """Copy the excluded files from the stopped stack's volume into the new copy, and return any warnings."""
-        state, is_excluded = self._provider.state(), make_filter(*volume.keeps)
+        state, is_excluded = self._provider.state(), make_exclusion_filter(*volume.keeps)
         present = find_volume(state, row.stack, volume.name)
         if present is None or is_excluded is None or not has_data(state, present):
             return []
-        copy = await self._data.find_staged(volume.engine_name)
+        copy = await self._data.find_staging_copy(volume.engine_name)
         if copy is None or present.node_id != volume.node_id:
             raise VolumeNotHere("its excluded files cannot be kept, because its data has moved: restore it again")
         async with self._data.reading(present.name) as (live, _):
             with disk_errors(volume.name):
                 lost = await trio.to_thread.run_sync(keep_excluded, Path(live.path), Path(copy.path), is_excluded)
                 await trio.to_thread.run_sync(btrfs.sync, Path(copy.path))
-        return warn_of_unkept(f"volume {volume.name}", lost)
+        return warn_of_lost_excluded_files(f"volume {volume.name}", lost)
 
-    def can_load(self, row: Restore, volume: VolumeRestore) -> bool:
+    def can_load_dump(self, row: Restore, volume: VolumeRestore) -> bool:
         tasks = list_replicas(self._provider.state(), self._find_key(row, volume), volume.app)
         return any(task.status.state is TaskState.RUNNING for task in tasks)
 
     async def load(self, row: Restore, volume: VolumeRestore) -> list[str]:
         """Load the dump into the database, replacing anything that an interrupted load left. Return any warnings."""
-        repository, point, entry = await self._find_entry(row, volume)
+        repository, point, entry = await self._find_backup_entry(row, volume)
         key, stderr = self._find_key(row, volume), StderrTail()
         with self._dumps.reserve(key), disk_errors(volume.name):
             size_bytes, variables = await _inspect_dump(repository, point, entry)

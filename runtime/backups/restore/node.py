@@ -17,7 +17,7 @@ from consensus.model.recovery_point import NoSuchPoint
 from consensus.model.restore import PathRestore, Restore, RestoreStatus, VolumeRestore
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import list_open_restores, list_running_tasks
-from consensus.replica.background_proposals import retry_until_committed, try_command
+from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import lookups
@@ -26,7 +26,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.restore.fetch import Fetcher, FetchProgress
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import Work, Workers
-from runtime.volumes.backups.slots import Slots
+from runtime.volumes.backups.slots import BackupSlots
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import DumpFailed, VolumeBusy, VolumeError, VolumeUnreachable
 
@@ -55,7 +55,7 @@ class NodeRestores:
         proposer: Proposer,
         fetcher: Fetcher,
         paths: PathRestorer,
-        slots: Slots,
+        slots: BackupSlots,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
@@ -71,34 +71,34 @@ class NodeRestores:
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
-                workers.update(self._map_work() | self._map_path_work())
+                workers.update(self._plan_volume_workers() | self._plan_host_path_workers())
                 await self._fsm.wait_for_change(restores=self._fsm.state.restores)
 
-    def _map_work(self) -> dict[Hashable, tuple[str, Work]]:
+    def _plan_volume_workers(self) -> dict[Hashable, tuple[str, Work]]:
         return {
             (row.id, row.created_at_s, each.name, each.is_fetched, row.is_swapped): (
                 f"restore {row.id}",
-                partial(self._work, row, each),
+                partial(self._run_volume_step, row, each),
             )
             for row in list_open_restores(self._fsm.state)
             for each in row.volumes
             if each.node_id == self._node_id
             if not each.is_fetched
-            or (row.status is RestoreStatus.LOADING and each.awaits_load)
-            or (row.status is RestoreStatus.STOPPING and each.awaits_excluded)
+            or (row.status is RestoreStatus.LOADING and each.awaits_dump_load)
+            or (row.status is RestoreStatus.STOPPING and each.awaits_excluded_files)
         }
 
-    def _map_path_work(self) -> dict[Hashable, tuple[str, Work]]:
+    def _plan_host_path_workers(self) -> dict[Hashable, tuple[str, Work]]:
         state, work = self._fsm.state, dict[Hashable, tuple[str, Work]]()
-        for row in (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_NODE, self._node_id)):
+        for row in (state.restores[key] for key in state.get_indexed_keys(lookups.RESTORES_BY_NODE, self._node_id)):
             for each in (each for each in row.paths if each.node_id == self._node_id and not each.is_applied):
                 if row.status.is_final:
                     work[each.token, row.status] = f"restore {row.id}", partial(self._discard, each)
                 elif not each.is_fetched or row.status is RestoreStatus.LOADING:
-                    work[each.token, row.status] = f"restore {row.id}", partial(self._work_on_path, row, each)
+                    work[each.token, row.status] = f"restore {row.id}", partial(self._run_host_path_step, row, each)
         return work
 
-    async def _work_on_path(self, row: Restore, path: PathRestore) -> None:
+    async def _run_host_path_step(self, row: Restore, path: PathRestore) -> None:
         report = partial(ReportHostPath, row.id, path.token, is_applied=path.is_fetched)
         try:
             async with self._slots.take(_SLOT_TIMEOUT_S) if not path.is_fetched else nullcontext():
@@ -120,10 +120,10 @@ class NodeRestores:
             # The next restore of the path deletes it.
             log.info("restore_download_not_deleted", path=path.path, reason=str(error))
 
-    def _refresh(self, row: Restore, volume: VolumeRestore) -> VolumeRestore:
+    def _reread_volume_progress(self, row: Restore, volume: VolumeRestore) -> VolumeRestore:
         return self._fsm.state.restores.get(row.id, row).find_volume(volume.name) or volume
 
-    async def _work(self, row: Restore, volume: VolumeRestore) -> None:
+    async def _run_volume_step(self, row: Restore, volume: VolumeRestore) -> None:
         step, most = (
             self._load if row.is_swapped else self._keep_excluded if volume.is_fetched else self._fetch,
             MAX_FAILURES_IN_CLUSTER_RESTORE if row.kind == "cluster" else MAX_FAILURES,
@@ -133,7 +133,7 @@ class NodeRestores:
         for failures in range(0 if is_hopeless else most):
             await trio.sleep(min(_MAX_PAUSE_S, 3.0**failures - 1))
             try:
-                await retry_until_committed(self._proposer, await step(row, self._refresh(row, volume)))
+                await retry_until_committed(self._proposer, await step(row, self._reread_volume_progress(row, volume)))
                 return
             except (VolumeError, StoreError, NoSuchPoint) as error:
                 log.warning("restore_attempt_failed", restore=row.id, volume=volume.name, reason=str(error))
@@ -146,14 +146,14 @@ class NodeRestores:
                 report_error(f"restore {row.id}", error)
                 problem = f"unexpected error: {error!r}"
                 break
-        engine_name = self._refresh(row, volume).engine_name
+        engine_name = self._reread_volume_progress(row, volume).engine_name
         await retry_until_committed(
             self._proposer, ReportFetch(row.id, volume.name, engine_name, problem=problem[:_MAX_PROBLEM_LENGTH])
         )
 
     async def _fetch(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         async with self._slots.take(_SLOT_TIMEOUT_S):
-            engine_name, tally = await self._fetcher.name_copy(row, volume), FetchProgress()
+            engine_name, tally = await self._fetcher.choose_copy_name(row, volume), FetchProgress()
             outcome = await retry_until_committed(
                 self._proposer, BeginFetch(row.id, volume.name, volume.attempts + 1, engine_name)
             )
@@ -167,7 +167,7 @@ class NodeRestores:
                     await trio.sleep(_PROGRESS_S)
                     if tally.fetched_bytes != reported_bytes:
                         reported_bytes = tally.fetched_bytes
-                        await try_command(self._proposer, report(fetched_bytes=reported_bytes))
+                        await try_propose(self._proposer, report(fetched_bytes=reported_bytes))
 
             failure: Exception | None = None
             async with trio.open_nursery() as nursery:
@@ -189,7 +189,7 @@ class NodeRestores:
 
     async def _load(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         # The leader fails the restore if the database does not start.
-        await self._fsm.watch.wait_until(lambda: self._fetcher.can_load(row, volume))
+        await self._fsm.watch.wait_until(lambda: self._fetcher.can_load_dump(row, volume))
         async with self._slots.take(_SLOT_TIMEOUT_S):
             warnings = await self._fetcher.load(row, volume)
         return ReportFetch(row.id, volume.name, volume.engine_name, is_loaded=True, warnings=tuple(warnings))

@@ -75,7 +75,7 @@ class BuildSession:
     def __init__(self, inputs: SessionInputs | None = None, *, local_only: bool) -> None:
         self.inputs = inputs
         self._local_only = local_only
-        self._server = GrpcServer(self._accept)
+        self._server = GrpcServer(self._route_grpc_call)
 
     def handle(self, data: bytes) -> bytes:
         """Process bytes from the engine and return the bytes to send back, as `GrpcServer.handle` does.
@@ -84,7 +84,7 @@ class BuildSession:
         """
         return self._server.handle(data)
 
-    def _accept(self, method: bytes, metadata: Metadata) -> Handler:
+    def _route_grpc_call(self, method: bytes, metadata: Metadata) -> Handler:
         match method.decode(errors="replace"), self.inputs:
             case "/grpc.health.v1.Health/Check", _:
                 return Handler([_SERVING, Status(OK)])
@@ -97,7 +97,7 @@ class BuildSession:
             case "/moby.sshforward.v1.SSH/CheckAgent", SessionInputs(ssh_keys=keys):
                 return Handler(on_message=partial(_check_agent, keys))
             case "/moby.sshforward.v1.SSH/ForwardAgent", SessionInputs(ssh_keys=keys):
-                name = "".join(_list_values(metadata, b"buildkit.ssh.id")) or "default"
+                name = "".join(_list_metadata_values(metadata, b"buildkit.ssh.id")) or "default"
                 return Handler(on_message=partial(_forward_agent, SshAgent(keys.get(name, ()))))
         # BuildKit takes this to mean that the client has no credentials, and no secret or agent for a step.
         return Handler([Status(UNIMPLEMENTED, "not offered by Hivemind")])
@@ -108,16 +108,18 @@ def _send_files(inputs: SessionInputs, metadata: Metadata) -> Handler:
 
     Exclude patterns are not applied, because the sender of the archive has already applied the ignore file.
     """
-    name = "".join(_list_values(metadata, b"dir-name"))
+    name = "".join(_list_metadata_values(metadata, b"dir-name"))
     files = {"context": inputs.context, "dockerfile": inputs.dockerfile}.get(name)
     if files is None:
         return Handler([Status(NOT_FOUND, "the build has no such context")])
-    paths = _list_values(metadata, b"followpaths")
-    sync = FileSync(files.select(paths) if paths and not _list_values(metadata, b"include-patterns") else files)
+    paths = _list_metadata_values(metadata, b"followpaths")
+    sync = FileSync(
+        files.select(paths) if paths and not _list_metadata_values(metadata, b"include-patterns") else files
+    )
     return Handler(sync.list_entries(), sync.handle)
 
 
-def _list_values(metadata: Metadata, key: bytes) -> list[str]:
+def _list_metadata_values(metadata: Metadata, key: bytes) -> list[str]:
     values = [value.decode(errors="surrogateescape") for name, value in metadata if name == key]
     # BuildKit escapes all values of a key if one is not ASCII.
     is_escaped = any(name == key + b"-encoded" for name, _ in metadata)

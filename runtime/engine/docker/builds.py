@@ -13,11 +13,11 @@ from runtime.engine.base import EngineInfo, ImageRef
 from runtime.engine.docker.build_session import DIFF_COPY, BuildSession, SessionInputs, serve_session
 from runtime.engine.docker.buildkit import BuildLog
 from runtime.engine.docker.errors import translate_docker_errors
-from runtime.engine.docker.image_values import image_ref
+from runtime.engine.docker.image_values import parse_image_ref
 from runtime.engine.docker.protobuf import MessageInvalid
 from runtime.engine.docker.pushes import DockerPushes
 from runtime.engine.docker.step_cgroups import PERIOD_US, StepLimits
-from runtime.engine.docker.values import engine_info
+from runtime.engine.docker.values import parse_engine_info
 from runtime.engine.docker_api import DockerError
 from runtime.engine.docker_api.errors import DockerConnectionError
 from runtime.engine.errors import EngineUnavailable, ImageNotFound
@@ -44,7 +44,7 @@ class DockerBuilds(DockerPushes):
     async def info(self) -> EngineInfo:
         """Return the engine's version and configuration, and the size of its machine."""
         with translate_docker_errors({}):
-            return engine_info(await self._docker.system.info(), podman=self._docker.is_podman)
+            return parse_engine_info(await self._docker.system.info(), podman=self._docker.is_podman)
 
     async def build(
         self,
@@ -86,7 +86,7 @@ class DockerBuilds(DockerPushes):
             "networkmode": None if options.network == "default" else options.network,
             # Podman expects one list in JSON, and Docker a parameter for each host.
             "extrahosts": (options.extra_hosts if self._docker.is_podman else tuple(options.extra_hosts)) or None,
-            "ulimits": [_describe_ulimit(*each) for each in options.ulimits.items()] or None,
+            "ulimits": [_encode_ulimit(*each) for each in options.ulimits.items()] or None,
             "forcerm": True,
             # BuildKit runs independent stages at once and skips those that the target does not need.
             "version": "2" if self.has_buildkit else None,
@@ -98,7 +98,7 @@ class DockerBuilds(DockerPushes):
         log = BuildLog()
         try:
             async with AsyncExitStack() as stack:
-                session = self._hold_session(BuildSession(inputs, local_only=local_only), show)
+                session = self._serve_buildkit_session(BuildSession(inputs, local_only=local_only), show)
                 session_id = await stack.enter_async_context(session)
                 if inputs is not None and session_id is not None:
                     context, params["remote"] = None, "client-session"
@@ -121,7 +121,7 @@ class DockerBuilds(DockerPushes):
         return await self.image(name)
 
     @asynccontextmanager
-    async def _hold_session(self, session: BuildSession, show: LogCallback) -> AsyncIterator[str | None]:
+    async def _serve_buildkit_session(self, session: BuildSession, show: LogCallback) -> AsyncIterator[str | None]:
         """Serve `session` while the context is open. Yields its id, or None if the engine accepts no session."""
         session_id, opened = secrets.token_hex(12), None
         try:
@@ -164,9 +164,9 @@ class DockerBuilds(DockerPushes):
     async def image(self, name: str) -> ImageRef:
         """Inspect an image on the engine. Raises ImageNotFound."""
         with translate_docker_errors({404: ImageNotFound}):
-            return image_ref(await self._docker.images.inspect(name))
+            return parse_image_ref(await self._docker.images.inspect(name))
 
 
-def _describe_ulimit(name: str, limit: int | Ulimit) -> dict[str, str | int]:
+def _encode_ulimit(name: str, limit: int | Ulimit) -> dict[str, str | int]:
     soft, hard = (limit, limit) if isinstance(limit, int) else (limit.soft, limit.hard)
     return {"Name": name, "Soft": soft, "Hard": hard}

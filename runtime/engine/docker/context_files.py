@@ -27,7 +27,7 @@ class IrregularArchive(Exception):
     """The archive has entries that only the engine can unpack, such as sparse files, or files below a link."""
 
 
-class Entry(Struct, kw_only=True):
+class ContextEntry(Struct, kw_only=True):
     """A file, directory, symbolic link or FIFO in a build context.
 
     Attributes:
@@ -42,7 +42,7 @@ class Entry(Struct, kw_only=True):
     size: int = 0
     content: bytes | tuple[int, int] = b""
     link: str = ""
-    children: dict[str, Entry] = field(default_factory=dict)
+    children: dict[str, ContextEntry] = field(default_factory=dict)
 
     def read(self) -> Iterator[bytes]:
         """Yield the content in chunks. Blocks, and raises OSError."""
@@ -58,16 +58,16 @@ class ContextFiles:
     """The file tree of a build context. Paths are relative and separated by slashes."""
 
     def __init__(self) -> None:
-        self._root = Entry(kind=tarfile.DIRTYPE)
+        self._root = ContextEntry(kind=tarfile.DIRTYPE)
 
     @classmethod
     def from_members(cls, members: Iterable[tarfile.TarInfo], descriptor: int) -> Self:
         """Index an uncompressed archive, which must stay open. Blocks, and raises IrregularArchive and OSError."""
-        files, regular = cls(), dict[tuple[str, ...], Entry]()
+        files, regular = cls(), dict[tuple[str, ...], ContextEntry]()
         for member in members:
-            if not (parts := _split(member.name)):
+            if not (parts := _split_path(member.name)):
                 continue
-            entry = regular.get(_split(member.linkname)) if member.islnk() else _make_entry(member, descriptor)
+            entry = regular.get(_split_path(member.linkname)) if member.islnk() else _make_entry(member, descriptor)
             if entry is None:
                 raise IrregularArchive(member.name)
             if entry.kind == tarfile.REGTYPE:
@@ -79,7 +79,7 @@ class ContextFiles:
     def from_file(cls, path: str, data: bytes) -> Self:
         """Return a tree with one file."""
         files = cls()
-        files._put(_split(path), Entry(kind=tarfile.REGTYPE, mode=0o644, size=len(data), content=data))
+        files._put(_split_path(path), ContextEntry(kind=tarfile.REGTYPE, mode=0o644, size=len(data), content=data))
         return files
 
     def select(self, patterns: Iterable[str]) -> ContextFiles:
@@ -89,8 +89,8 @@ class ContextFiles:
         The result may include more than BuildKit's own client would send, but never less.
         """
         chosen, seen = ContextFiles(), set[tuple[tuple[str, ...], tuple[str, ...]]]()
-        waiting: list[tuple[Entry, tuple[str, ...], tuple[str, ...]]]
-        waiting = [(self._root, (), _split(pattern)) for pattern in patterns]
+        waiting: list[tuple[ContextEntry, tuple[str, ...], tuple[str, ...]]]
+        waiting = [(self._root, (), _split_path(pattern)) for pattern in patterns]
         while waiting:
             entry, path, rest = waiting.pop()
             if (path, rest) in seen:
@@ -100,15 +100,17 @@ class ContextFiles:
             if (is_whole and not path) or len(seen) > _MAX_LOOKUPS or len(rest) > _MAX_DEPTH:
                 return self
             if entry.kind == tarfile.SYMTYPE:
-                target = _split(posixpath.join("/", *path[:-1], entry.link))
+                target = _split_path(posixpath.join("/", *path[:-1], entry.link))
                 waiting.append((self._root, (), (*target, *rest)))
             if is_whole or entry.kind == tarfile.SYMTYPE:
                 self._copy_path_to(path, chosen)
             else:
-                waiting += [(entry.children[name], (*path, name), rest[1:]) for name in _match(entry, rest[0])]
+                waiting += [
+                    (entry.children[name], (*path, name), rest[1:]) for name in _list_glob_candidates(entry, rest[0])
+                ]
         return chosen
 
-    def list_paths(self) -> Iterator[tuple[bytes, Entry]]:
+    def list_paths(self) -> Iterator[tuple[bytes, ContextEntry]]:
         """Yield all paths with their entries, each directory before its contents, and names sorted bytewise."""
         waiting = [(b"", self._root)]
         while waiting:
@@ -124,17 +126,17 @@ class ContextFiles:
         source, target = self._root, other._root
         for name in path[:-1]:
             source = source.children[name]
-            empty = Entry(kind=source.kind, mode=source.mode, modified_ns=source.modified_ns)
+            empty = ContextEntry(kind=source.kind, mode=source.mode, modified_ns=source.modified_ns)
             target = target.children.setdefault(name, empty)
         target.children[path[-1]] = source.children[path[-1]]
 
-    def _put(self, parts: tuple[str, ...], entry: Entry) -> None:
+    def _put(self, parts: tuple[str, ...], entry: ContextEntry) -> None:
         if not 0 < len(parts) <= _MAX_DEPTH:
             raise IrregularArchive("/".join(parts[:3]))
         folder = self._root
         for name in parts[:-1]:
             if name not in folder.children:
-                folder.children[name] = Entry(kind=tarfile.DIRTYPE)
+                folder.children[name] = ContextEntry(kind=tarfile.DIRTYPE)
             folder = folder.children[name]
             if folder.kind != tarfile.DIRTYPE:
                 raise IrregularArchive("/".join(parts))
@@ -147,11 +149,11 @@ def encode_path(path: str) -> bytes:
     return path.encode(errors="surrogateescape")
 
 
-def _split(path: str) -> tuple[str, ...]:
+def _split_path(path: str) -> tuple[str, ...]:
     return tuple(filter(None, posixpath.normpath(f"/{path}").split("/")))
 
 
-def _match(folder: Entry, pattern: str) -> list[str]:
+def _list_glob_candidates(folder: ContextEntry, pattern: str) -> list[str]:
     """Return the names in `folder` that may match the glob `pattern`.
 
     Go interprets character classes and escapes differently, so a pattern with those matches every name.
@@ -163,13 +165,13 @@ def _match(folder: Entry, pattern: str) -> list[str]:
     return [pattern] if pattern in folder.children else []
 
 
-def _make_entry(member: tarfile.TarInfo, descriptor: int) -> Entry | None:
-    """Convert a tar member to an `Entry`, or return None for a type that only the engine can unpack."""
+def _make_entry(member: tarfile.TarInfo, descriptor: int) -> ContextEntry | None:
+    """Convert a tar member to an `ContextEntry`, or return None for a type that only the engine can unpack."""
     kind = tarfile.REGTYPE if member.isreg() else member.type
     if member.issparse() or kind not in (tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.FIFOTYPE):
         return None
     seconds = int(member.mtime) if 0 <= member.mtime < _MAX_MTIME_S else 0
-    entry = Entry(kind=kind, mode=member.mode & 0o7777, modified_ns=seconds * 10**9)
+    entry = ContextEntry(kind=kind, mode=member.mode & 0o7777, modified_ns=seconds * 10**9)
     if kind == tarfile.SYMTYPE:
         entry.link, entry.mode = member.linkname, 0o777
     elif kind == tarfile.REGTYPE:

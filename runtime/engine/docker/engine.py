@@ -17,7 +17,6 @@ from runtime.container_access import ContainerStats, LogLines
 from runtime.engine.access import Access
 from runtime.engine.base import (
     EXEC_OUTPUT_LIMIT_BYTES,
-    ContainerSetup,
     ContainerSpec,
     ContainerState,
     ContainerUsage,
@@ -25,6 +24,7 @@ from runtime.engine.base import (
     EngineEvent,
     EngineInfo,
     ExecResult,
+    ForeignContainerDetails,
     ImageLayer,
     ImageRef,
     LogFiles,
@@ -46,30 +46,30 @@ from runtime.engine.docker.errors import (
     translate_docker_errors,
 )
 from runtime.engine.docker.exec import DockerExecStream, exit_code_after_eof
-from runtime.engine.docker.exec_kill import MARKER_VARIABLE, kill_marked
+from runtime.engine.docker.exec_kill import MARKER_VARIABLE, kill_marked_processes
 from runtime.engine.docker.followed_log import open_log
 from runtime.engine.docker.images import EngineImages
 from runtime.engine.docker.json_file import json_files
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.docker.placement import ContainerPlacer
-from runtime.engine.docker.setups import make_policy_update, read_setup
-from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, mounts_sub_paths
+from runtime.engine.docker.setups import make_policy_update, parse_container_details
+from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, supports_sub_paths
 from runtime.engine.docker.values import (
-    container_config,
-    container_state,
+    build_container_config,
     container_stats,
-    container_usage,
     cpu_time,
     data_root,
-    engine_event,
-    engine_info,
     is_unchanged,
     log_driver,
     make_device_request,
     network_created_s,
+    parse_container_state,
+    parse_container_usage,
+    parse_engine_event,
+    parse_engine_info,
+    parse_volume_state,
     stop_timeout_s,
     system_time_s,
-    volume_state,
 )
 from runtime.engine.docker.volume_access import set_access
 from runtime.engine.docker.workspaces import DockerWorkspaces
@@ -135,7 +135,7 @@ class DockerEngine:
     async def info(self) -> EngineInfo:
         with translate_docker_errors({}):
             document = await self._docker.system.info()
-            return engine_info(document, podman=self._docker.is_podman)
+            return parse_engine_info(document, podman=self._docker.is_podman)
 
     async def ping(self) -> None:
         with translate_docker_errors({}):
@@ -188,7 +188,7 @@ class DockerEngine:
             if self._docker.is_podman and self._docker.docker_host.startswith("unix:"):
                 await _check_bind_sources(spec.mounts)
             address = "" if self._engine_address.startswith("127.") else self._engine_address
-            config = container_config(
+            config = build_container_config(
                 with_env_file(spec), self._log_driver, podman=self._docker.is_podman, address=address
             )
             if spec.cdi_devices:
@@ -209,9 +209,9 @@ class DockerEngine:
             if signal is None:
                 await container.stop(t=seconds)
             else:
-                await self._stop_with(engine_id, signal, seconds)
+                await self._stop_with_signal(engine_id, signal, seconds)
 
-    async def _stop_with(self, engine_id: str, signal: str, grace_s: int) -> None:
+    async def _stop_with_signal(self, engine_id: str, signal: str, grace_s: int) -> None:
         # POST /containers/{id}/stop accepts a signal only since API 1.42. Kill, wait and stop work in all versions.
         container = self._docker.containers.container(engine_id)
         try:
@@ -237,9 +237,9 @@ class DockerEngine:
         (state,) = await self._mark_interrupted([await self._inspect(engine_id)])
         return state
 
-    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+    async def inspect_setup(self, engine_id: str) -> ForeignContainerDetails:
         with translate_docker_errors(CONTAINER_ERRORS):
-            return read_setup(await self._docker.containers.container(engine_id).show())
+            return parse_container_details(await self._docker.containers.container(engine_id).show())
 
     async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
         with translate_docker_errors({404: ImageNotFound}):
@@ -276,8 +276,8 @@ class DockerEngine:
     async def _inspect(self, engine_id: str) -> ContainerState:
         with translate_docker_errors(CONTAINER_ERRORS):
             document = await self._docker.containers.container(engine_id).show()
-            state = container_state(document, self._engine_address)
-        if state.status == "exited" and self._placer.cannot_start(document):
+            state = parse_container_state(document, self._engine_address)
+        if state.status == "exited" and self._placer.has_stale_cgroup_parent(document):
             # The agent replaces a dead container.
             return replace(state, status="dead")
         if state.pid is not None:
@@ -361,7 +361,7 @@ class DockerEngine:
         container = self._docker.containers.container(engine_id)
         with translate_docker_errors(LOG_ERRORS):
             async with open_log(
-                container, self._time_s, tail=tail, since_s=since_s, until_s=until_s, follow=follow
+                container, self._fetch_engine_time_s, tail=tail, since_s=since_s, until_s=until_s, follow=follow
             ) as lines:
                 yield lines
 
@@ -370,7 +370,7 @@ class DockerEngine:
             return LogFiles([], "json")
         return LogFiles(json_files(Path(self._data_root) / "containers" / engine_id), "json")
 
-    async def _time_s(self) -> float:
+    async def _fetch_engine_time_s(self) -> float:
         """Return the engine's current time in Unix seconds."""
         with translate_docker_errors({}):
             return system_time_s(await self._docker.system.info())
@@ -385,22 +385,24 @@ class DockerEngine:
 
     async def _sample_rates(self, engine_id: str) -> ContainerStats:
         if not self._docker.is_podman:
-            return await self._sample(engine_id, container_stats, one_shot=False)
+            return await self._fetch_stats_sample(engine_id, container_stats, one_shot=False)
         # Podman sends no previous sample, and measures the machine's CPU time differently. So take two samples.
         before = await self.cpu_time(engine_id)
         await anyio.sleep(_RATE_S)
         now = await self.cpu_time(engine_id)
         used, passed = now.cpu_s - before.cpu_s, now.at_s - before.at_s
-        stats = await self._sample(engine_id, container_stats, one_shot=True)
+        stats = await self._fetch_stats_sample(engine_id, container_stats, one_shot=True)
         return replace(stats, cpu_percent=max(0.0, used / passed * 100) if passed > 0 else 0.0)
 
     async def usage(self, engine_id: str) -> ContainerUsage:
-        return await self._sample(engine_id, container_usage, one_shot=True)
+        return await self._fetch_stats_sample(engine_id, parse_container_usage, one_shot=True)
 
     async def cpu_time(self, engine_id: str) -> CpuTime:
-        return await self._sample(engine_id, cpu_time, one_shot=True)
+        return await self._fetch_stats_sample(engine_id, cpu_time, one_shot=True)
 
-    async def _sample(self, engine_id: str, read: Callable[[dict[str, Any]], T | None], *, one_shot: bool) -> T:
+    async def _fetch_stats_sample(
+        self, engine_id: str, read: Callable[[dict[str, Any]], T | None], *, one_shot: bool
+    ) -> T:
         """Request one sample of the statistics, and return the result of `read` on it.
 
         `read` returns None for the empty sample of a container that does not run.
@@ -434,7 +436,7 @@ class DockerEngine:
                 exit_code = await exit_code_after_eof(exec_)
         except TimeoutError:
             if exec_ is not None:
-                await kill_marked(container, exec_, mark)
+                await kill_marked_processes(container, exec_, mark)
             raise
         return ExecResult(exit_code if exit_code is not None else -1, bytes(output))
 
@@ -463,7 +465,7 @@ class DockerEngine:
                 finally:
                     if kill_at_end and not command_stream.has_exited:
                         with anyio.CancelScope(shield=True):
-                            await kill_marked(container, exec_, mark)
+                            await kill_marked_processes(container, exec_, mark)
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -490,7 +492,7 @@ class DockerEngine:
         config = {"Name": name, "Labels": dict(labels), "Driver": driver, "DriverOpts": dict(options or {})}
         with translate_docker_errors({404: InvalidSpec, 409: NameConflict}):
             volume = await self._docker.volumes.create(config)
-            return volume_state(decoded(Volume, await volume.show()))
+            return parse_volume_state(decoded(Volume, await volume.show()))
 
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
         with translate_docker_errors(CREATE_ERRORS):
@@ -498,7 +500,7 @@ class DockerEngine:
 
     @property
     def sub_paths_can_escape(self) -> bool:
-        return not mounts_sub_paths(self._docker)
+        return not supports_sub_paths(self._docker)
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
         with translate_docker_errors(CREATE_ERRORS):
@@ -507,7 +509,7 @@ class DockerEngine:
     async def list_volumes(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
         with translate_docker_errors({}):
             answer = await self._docker.volumes.list(filters={"label": _label_filter(labels)})
-            return [volume_state(volume) for volume in decoded(Volumes, answer).volumes or []]
+            return [parse_volume_state(volume) for volume in decoded(Volumes, answer).volumes or []]
 
     async def remove_volume(self, name: str, *, force: bool = False) -> None:
         with translate_docker_errors(VOLUME_ERRORS):
@@ -552,4 +554,4 @@ class _EventIterator(AsyncIterator[EngineEvent]):
             document = await self._subscriber.get()
             if document is None:
                 raise EngineUnavailable("the engine ended its event stream")
-            return engine_event(document)
+            return parse_engine_event(document)

@@ -46,7 +46,7 @@ REGISTRY_ERRORS: Errors = {401: RegistryRefused, 403: RegistryRefused, 404: Imag
 VOLUME_ERRORS: Errors = {404: VolumeNotFound, 409: VolumeInUse}
 
 
-def without_socket(message: str) -> str:
+def strip_socket_addresses(message: str) -> str:
     """Strip a failed connection's socket addresses from `message`, so that every retry reports the same reason."""
     return _SOCKET.sub("", message)
 

@@ -20,7 +20,7 @@ async def is_running(exec_: Exec) -> bool:
     return decoded(ExecState, await exec_.inspect()).running
 
 
-async def _exit_code(exec_: Exec) -> int | None:
+async def _fetch_exit_code(exec_: Exec) -> int | None:
     state = decoded(ExecState, await exec_.inspect())
     return None if state.running else state.exit_code
 
@@ -29,7 +29,7 @@ async def exit_code_after_eof(exec_: Exec) -> int | None:
     """Return the exit code of a command whose output has ended, or None if the engine reports none within 2 s."""
     # The engine ends the output a moment before it records the exit code, and sends no event then.
     for _ in range(_EXIT_POLLS):
-        if (exit_code := await _exit_code(exec_)) is not None:
+        if (exit_code := await _fetch_exit_code(exec_)) is not None:
             return exit_code
         await anyio.sleep(_EXIT_INTERVAL_S)
     return None
@@ -77,6 +77,6 @@ class DockerExecStream:
 
     async def exit_code(self) -> int | None:
         with translate_docker_errors({}):
-            code = await exit_code_after_eof(self._exec) if self._ended else await _exit_code(self._exec)
+            code = await exit_code_after_eof(self._exec) if self._ended else await _fetch_exit_code(self._exec)
         self.has_exited = code is not None
         return code

@@ -78,7 +78,7 @@ SCRIPT = _KILL_CHILDREN + _KILL_REST
 """A script that kills all processes whose environment contains `$0`."""
 
 
-async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> None:
+async def kill_marked_processes(container: DockerContainer, command: Exec, mark: str) -> None:
     """Kill all processes of `command` in `container`, identified by the value `mark` in the variable `MARKER_VARIABLE`.
 
     A busy engine may still be starting the command, so the kill is repeated until the command has ended. A failure is
@@ -88,7 +88,7 @@ async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> N
     try:
         with anyio.fail_after(KILL_TIMEOUT_S):
             while True:
-                problem = await _kill(container, mark)
+                problem = await _run_kill_script(container, mark)
                 if problem or not await is_running(command):
                     break
                 await anyio.sleep(_RETRY_S)
@@ -98,7 +98,7 @@ async def kill_marked(container: DockerContainer, command: Exec, mark: str) -> N
         log.warning("exec_not_ended", container=container.id, reason=problem)
 
 
-async def _kill(container: DockerContainer, mark: str) -> str:
+async def _run_kill_script(container: DockerContainer, mark: str) -> str:
     """Run the kill script once. Returns an error message, or "" on success. Raises DockerError."""
     killer, output = await container.exec(["/bin/sh", "-c", SCRIPT, f"{MARKER_VARIABLE}={mark}"]), ""
     async with killer.start() as stream:

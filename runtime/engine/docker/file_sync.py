@@ -11,7 +11,7 @@ import stat
 import tarfile
 from collections.abc import Iterator
 
-from runtime.engine.docker.context_files import ContextFiles, Entry, encode_path
+from runtime.engine.docker.context_files import ContextEntry, ContextFiles, encode_path
 from runtime.engine.docker.grpc_server import OK, UNKNOWN, Replies, Status
 from runtime.engine.docker.protobuf import decode_fields, encode_message, get_text
 
@@ -25,7 +25,7 @@ class FileSync:
 
     def __init__(self, files: ContextFiles) -> None:
         self._files = files
-        self._listed: list[Entry] = []
+        self._listed: list[ContextEntry] = []
 
     def list_entries(self) -> Iterator[bytes]:
         for path, entry in self._files.list_paths():
@@ -47,7 +47,7 @@ class FileSync:
             yield Status(UNKNOWN, get_text(packet, 4) or "unexpected packet")
 
 
-def _encode_stat(path: bytes, entry: Entry) -> bytes:
+def _encode_stat(path: bytes, entry: ContextEntry) -> bytes:
     """Encode an entry's metadata as a protobuf stat message. As with Docker, all files belong to root.
 
     Fields: 1 path, 2 mode, 5 size, 6 modTime, 7 linkname.

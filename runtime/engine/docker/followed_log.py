@@ -25,7 +25,7 @@ from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.streams import ResponseStream
 from runtime.engine.errors import EngineError
-from runtime.engine.log_notices import missing_time
+from runtime.engine.log_notices import make_rotated_away_notice
 
 MIN_GAP_S = 0.25
 """The shortest pause between timestamps that is checked for missing lines. Filling a 10 MiB log file takes longer."""
@@ -135,7 +135,7 @@ class FollowedLog(AsyncIterator[LogLines]):
                 self._last_s = max(self._last_s or 0.0, *(line.timestamp_s for line in lines))
                 self._read_s = self._now_s()
             if gap is not None:
-                self._missed = self._read_again(self._last_s or 0.0, self._held[0])
+                self._missed = self._reread_missed_lines(self._last_s or 0.0, self._held[0])
             if lines:
                 return lines
 
@@ -154,14 +154,14 @@ class FollowedLog(AsyncIterator[LogLines]):
                 # When the container exits, the engine reads its current file to the end, but no later files.
                 self._ended = True
                 if self._last_s is not None:
-                    self._missed = self._read_again(self._last_s, None)
+                    self._missed = self._reread_missed_lines(self._last_s, None)
                     return []
             elif lines := self._repeats.without(lines):
                 self._unchecked_bytes += sum(len(line.text) for line in lines)
                 return lines
         raise StopAsyncIteration
 
-    def _read_again(self, last_s: float, until: LogLine | None) -> _MissedLines:
+    def _reread_missed_lines(self, last_s: float, until: LogLine | None) -> _MissedLines:
         self._unchecked_bytes = 0
         next_s = math.inf if until is None else until.timestamp_s
         return _MissedLines(
@@ -191,13 +191,13 @@ class FollowedLog(AsyncIterator[LogLines]):
         Returns False for lines older than this request: the engine reads such lines from files that it has already
         opened, and skips none of them.
         """
-        if not self._written_between(written_s, read_s):
+        if not self._was_written_while_following(written_s, read_s):
             return False
         if self._ahead_s is None:
             self._ahead_s = self._now_s() - await self._engine_time_s()
-        return self._written_between(written_s, read_s)
+        return self._was_written_while_following(written_s, read_s)
 
-    def _written_between(self, written_s: float, read_s: float) -> bool:
+    def _was_written_while_following(self, written_s: float, read_s: float) -> bool:
         ahead_s = self._ahead_s or 0.0
         return self._began_s - ahead_s <= written_s <= read_s - ahead_s
 
@@ -258,14 +258,14 @@ class _MissedLines(AsyncIterator[LogLines]):
                 duration_s, self._covered_s = self._next_s - self._covered_s, self._next_s
                 if duration_s <= 0 or math.isinf(duration_s):
                     raise StopAsyncIteration from None
-                return [missing_time(duration_s, self._next_s)]
+                return [make_rotated_away_notice(duration_s, self._next_s)]
             missed = [line for line in lines if self._last_s < line.timestamp_s < self._next_s]
             if not self._begun:
                 self._begun = True
                 first = lines[0]
                 if first.timestamp_s > self._last_s + _TIMESTAMP_TOLERANCE_S:
                     # The file that contained the last line has been deleted, perhaps with later lines.
-                    missed.insert(0, missing_time(first.timestamp_s - self._last_s, first.timestamp_s))
+                    missed.insert(0, make_rotated_away_notice(first.timestamp_s - self._last_s, first.timestamp_s))
             if missed:
                 self._covered_s = missed[-1].timestamp_s
                 return missed

@@ -59,10 +59,10 @@ def program(machine: str) -> bytes:
     return identity + header + segment + code
 
 
-def holder_archive(machine: str) -> bytes:
+def build_holder_archive(machine: str) -> bytes:
     """Return the pause image as an archive for `docker load`. `machine` is the architecture that the engine reports."""
     name = architecture(machine)
-    layer = _tar({_PATH: program(name)})
+    layer = _build_tar({_PATH: program(name)})
     config = msgspec.json.encode(
         {
             "architecture": name,
@@ -75,10 +75,10 @@ def holder_archive(machine: str) -> bytes:
     )
     config_name = hashlib.sha256(config).hexdigest() + ".json"
     manifest = [{"Config": config_name, "RepoTags": [HOLDER_IMAGE], "Layers": ["layer.tar"]}]
-    return _tar({config_name: config, "layer.tar": layer, "manifest.json": msgspec.json.encode(manifest)})
+    return _build_tar({config_name: config, "layer.tar": layer, "manifest.json": msgspec.json.encode(manifest)})
 
 
-def _tar(files: dict[str, bytes]) -> bytes:
+def _build_tar(files: dict[str, bytes]) -> bytes:
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for name, content in files.items():

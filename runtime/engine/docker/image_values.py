@@ -18,13 +18,13 @@ from runtime.engine.docker_api.responses import (
     Healthcheck,
     Image,
     ImageConfig,
-    ImageStep,
+    ImageHistoryEntry,
     ImageSummary,
-    LoadStep,
-    PullStep,
+    LoadProgressMessage,
+    PullProgressMessage,
     decoded,
 )
-from runtime.engine.image_facts import parse_facts
+from runtime.engine.image_facts import build_image_facts
 
 _SINCE_IDENTITY = (1, 53)
 """Since this API version, an image without `Identity` was neither pulled nor pushed."""
@@ -32,17 +32,17 @@ _LOADED_ID = re.compile(r"^Loaded image(?: ID|\(s\))?: (sha256:[0-9a-f]{64})$", 
 _SHELL = ("/bin/sh", "-c")
 
 
-def image_ref(document: Mapping[str, Any]) -> ImageRef:
+def parse_image_ref(document: Mapping[str, Any]) -> ImageRef:
     """Convert a response of GET /images/{name}/json to an `ImageRef`."""
     image = decoded(Image, document)
     digests = image.repo_digests or []
     config = image.config or ImageConfig()
-    facts = parse_facts(config.volumes, config.exposed_ports, config.env)
+    facts = build_image_facts(config.volumes, config.exposed_ports, config.env)
     return ImageRef(
         image_id=image.id,
         digest=digests[0].partition("@")[2] if digests else None,
         architecture=image.architecture,
-        health_check=_image_check(config),
+        health_check=_parse_health_check(config),
         volumes=facts.volumes,
         ports=facts.ports,
         env=facts.env,
@@ -51,7 +51,7 @@ def image_ref(document: Mapping[str, Any]) -> ImageRef:
     )
 
 
-def _image_check(config: ImageConfig) -> ImageHealthCheck | None:
+def _parse_health_check(config: ImageConfig) -> ImageHealthCheck | None:
     """Return the image's health check, with the Dockerfile reference's defaults applied, or None if it has none."""
     check = config.healthcheck or Healthcheck()
     match check.test or []:
@@ -70,7 +70,7 @@ def _image_check(config: ImageConfig) -> ImageHealthCheck | None:
     )
 
 
-def image_found(document: Mapping[str, Any]) -> ImageFound:
+def parse_registry_lookup(document: Mapping[str, Any]) -> ImageFound:
     """Convert a registry lookup, the response of GET /distribution/{name}/json, to an `ImageFound`."""
     image = decoded(Distribution, document)
     # Attestations are listed beside the images, with an unknown platform.
@@ -78,7 +78,7 @@ def image_found(document: Mapping[str, Any]) -> ImageFound:
     return ImageFound(image.descriptor.digest, sorted(architectures - {"", "unknown"}))
 
 
-def stored_image(document: Mapping[str, Any], containers: Mapping[str, int]) -> StoredImage:
+def parse_stored_image(document: Mapping[str, Any], containers: Mapping[str, int]) -> StoredImage:
     """Convert an entry of GET /images/json to a `StoredImage`. `containers` counts containers by image id."""
     image = decoded(ImageSummary, document)
     return StoredImage(
@@ -98,7 +98,7 @@ def image_layers(document: Mapping[str, Any], history: Iterable[Mapping[str, Any
     layer. Steps of size 0 are omitted, so the nth remaining step made the nth layer or a later one. Pairing it with the
     nth digest is safe, because images that share a step's layer also share the nth layer.
     """
-    steps = [decoded(ImageStep, each) for each in history][::-1]
+    steps = [decoded(ImageHistoryEntry, each) for each in history][::-1]
     digests = decoded(Image, document).root_fs.layers or []
     sized = [step for step in steps if step.size]
     digests += [""] * (len(sized) - len(digests))
@@ -120,7 +120,7 @@ class PresentImage(Struct, frozen=True):
     of_registry: bool | None
 
 
-def present_image(
+def parse_present_image(
     name: str, document: Mapping[str, Any], *, api: tuple[int, int] = (1, 41), podman: bool = False
 ) -> PresentImage:
     """Convert a response of GET /images/{name}/json, in API version `api`, to a `PresentImage`."""
@@ -141,7 +141,7 @@ def present_image(
     return PresentImage(digests, True)
 
 
-def image_tag(image: str) -> str | None:
+def choose_default_pull_tag(image: str) -> str | None:
     """Return the tag to add to a pull: `latest` if the name has neither tag nor digest, otherwise None.
 
     Without a tag, Docker would pull all tags.
@@ -152,10 +152,10 @@ def image_tag(image: str) -> str | None:
 
 def list_loaded_ids(document: Mapping[str, Any]) -> list[str]:
     """Return the image ids that a message in the response of POST /images/load reports as loaded."""
-    return _LOADED_ID.findall(decoded(LoadStep, document).stream)
+    return _LOADED_ID.findall(decoded(LoadProgressMessage, document).stream)
 
 
-class PullMeter:
+class PullProgressTracker:
     """Sums the download progress of an image's layers, from the progress messages of POST /images/create."""
 
     def __init__(self) -> None:
@@ -163,7 +163,7 @@ class PullMeter:
 
     def add(self, document: Mapping[str, Any]) -> PullProgress:
         """Process one progress message, and return the total progress so far."""
-        step = decoded(PullStep, document)
+        step = decoded(PullProgressMessage, document)
         progress = step.progress_detail
         if step.id is not None and step.status == "Downloading" and progress is not None and progress.total is not None:
             self._layers[step.id] = (progress.current, progress.total)

@@ -10,24 +10,24 @@ import anyio
 from msgspec.structs import replace
 
 from consensus.model.architecture import architecture, runs
-from consensus.model.engine_support import WHOAMI_IMAGE, is_builtin
+from consensus.model.engine_support import WHOAMI_IMAGE, is_builtin_image
 from consensus.model.image import ImageFound, digest_in, pinned, repository
 from runtime.engine.base import HOLDER_IMAGE, ImageLayer, ImageRef, PullPolicy, PullProgress, StoredImage
-from runtime.engine.docker.errors import REGISTRY_ERRORS, translate_docker_errors, without_socket
-from runtime.engine.docker.holder import holder_archive
+from runtime.engine.docker.errors import REGISTRY_ERRORS, strip_socket_addresses, translate_docker_errors
+from runtime.engine.docker.holder import build_holder_archive
 from runtime.engine.docker.image_values import (
     PresentImage,
-    PullMeter,
-    image_found,
+    PullProgressTracker,
+    choose_default_pull_tag,
     image_layers,
-    image_ref,
-    image_tag,
     list_loaded_ids,
-    present_image,
-    stored_image,
+    parse_image_ref,
+    parse_present_image,
+    parse_registry_lookup,
+    parse_stored_image,
 )
-from runtime.engine.docker.registry import digest_of
-from runtime.engine.docker.values import engine_info
+from runtime.engine.docker.registry import fetch_registry_digest
+from runtime.engine.docker.values import parse_engine_info
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.responses import ContainerSummary, decoded
@@ -77,11 +77,11 @@ class EngineImages:
         platform: str = "",
     ) -> ImageRef:
         """Pull the image if it is missing or `policy` is always. See `Engine.ensure_image`."""
-        present = await self._ref(image)
+        present = await self._inspect_if_present(image)
         if present is not None and policy != "always":
             return present
         if image == HOLDER_IMAGE:
-            return await self._load_holder()
+            return await self._load_holder_image()
         if policy == "never":
             raise ImageNotFound(f"image {image} is not on this node, and its pull_policy is never")
         _reject_builtin_image(image)
@@ -91,7 +91,7 @@ class EngineImages:
             if platform or not any(phrase in str(error) for phrase in _NO_PLATFORM):
                 raise
             await self._pull(image, login, on_progress, await self._choose_platform(image, login, error))
-        pulled = await self._ref(image)
+        pulled = await self._inspect_if_present(image)
         if pulled is None:
             raise ImageNotFound(f"image {image} was removed after it was pulled")
         return replace(pulled, pulled=present is None or present.image_id != pulled.image_id)
@@ -103,7 +103,7 @@ class EngineImages:
         """
         offered = (await self._look_up_in_registry(image, login)).architectures
         with translate_docker_errors({}):
-            machine = engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
+            machine = parse_engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
         if not offered or architecture(machine) in offered:
             raise failure
         emulated = emulated_architectures() if self._docker.docker_host.startswith("unix:") else []
@@ -112,10 +112,10 @@ class EngineImages:
             raise ForeignImage(image, offered[0], machine) from failure
         return f"linux/{usable[0]}"
 
-    async def _ref(self, image: str) -> ImageRef | None:
+    async def _inspect_if_present(self, image: str) -> ImageRef | None:
         """Inspect an image on the engine, or return None if it is missing."""
         try:
-            return image_ref(await self._docker.images.inspect(image))
+            return parse_image_ref(await self._docker.images.inspect(image))
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error
         except DockerError as error:
@@ -123,17 +123,17 @@ class EngineImages:
                 raise (InvalidSpec if error.status == 400 else EngineBusy)(error.message) from error
         return None
 
-    async def _load_holder(self) -> ImageRef:
+    async def _load_holder_image(self) -> ImageRef:
         with translate_docker_errors({404: ImageNotFound}):
-            machine = engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
-            async with self._docker.images.import_image(holder_archive(machine)) as documents:
+            machine = parse_engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
+            async with self._docker.images.import_image(build_holder_archive(machine)) as documents:
                 async for _ in documents:
                     continue
-            return image_ref(await self._docker.images.inspect(HOLDER_IMAGE))
+            return parse_image_ref(await self._docker.images.inspect(HOLDER_IMAGE))
 
     async def look_up(self, image: str, login: RegistryLogin | None = None) -> ImageFound | None:
         """Look up the image in its registry; None for a locally built or loaded image. See `Engine.look_up`."""
-        present = await self._present(image)
+        present = await self._find_present_image(image)
         if present is None or present.of_registry:
             return await self._look_up_in_registry(image, login)
         if present.of_registry is False:
@@ -151,15 +151,15 @@ class EngineImages:
     async def check_login(self, login: RegistryLogin) -> None:
         """Test registry credentials by logging in once. See `Engine.check_login`."""
         with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
-            await self._docker.auth(**(_auth(login) or {}))
+            await self._docker.auth(**(_make_auth_config(login) or {}))
 
     async def in_registry(self, image: str, login: RegistryLogin | None) -> bool:
         """Return whether the registry serves the image right now, bypassing any cache."""
-        if await digest_of(image, login) is not None:
+        if await fetch_registry_digest(image, login) is not None:
             return True
         try:
             with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
-                await self._docker.images.distribution(image, auth=_auth(login))
+                await self._docker.images.distribution(image, auth=_make_auth_config(login))
         except EngineError:
             return False
         return True
@@ -171,7 +171,7 @@ class EngineImages:
             # does not remove it.
             containers = await self._docker.containers.list(all=True)
             used = Counter(decoded(ContainerSummary, container.attrs).image_id for container in containers)
-            return [stored_image(image, used) for image in await self._docker.images.list()]
+            return [parse_stored_image(image, used) for image in await self._docker.images.list()]
 
     async def layers(self, image_id: str) -> Sequence[ImageLayer]:
         """Return an image's layers, lowest first. Raises ImageNotFound."""
@@ -213,11 +213,11 @@ class EngineImages:
             if not image.names and not image.digests:
                 await self._docker.images.delete(image.image_id)
 
-    async def _present(self, image: str) -> PresentImage | None:
+    async def _find_present_image(self, image: str) -> PresentImage | None:
         try:
             with translate_docker_errors({404: ImageNotFound}):
                 document = await self._docker.images.inspect(image)
-                return present_image(image, document, api=self._docker.api, podman=self._docker.is_podman)
+                return parse_present_image(image, document, api=self._docker.api, podman=self._docker.is_podman)
         except ImageNotFound:
             return None
 
@@ -227,19 +227,21 @@ class EngineImages:
         key = (image, "" if login is None else login.source)
         known = self._registry_images.get(key)
         # Asking the engine counts as a pull, so first check whether the tag still has the known digest.
-        if known is not None and known.digest in (digest_in(image), await digest_of(image, login)):
+        if known is not None and known.digest in (digest_in(image), await fetch_registry_digest(image, login)):
             return known
         with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
-            document = await self._docker.images.distribution(image, auth=_auth(login))
-            current = self._registry_images[key] = image_found(document)
+            document = await self._docker.images.distribution(image, auth=_make_auth_config(login))
+            current = self._registry_images[key] = parse_registry_lookup(document)
         return current
 
     async def _pull(
         self, image: str, login: RegistryLogin | None, on_progress: Callable[[PullProgress], None] | None, platform: str
     ) -> None:
-        meter = PullMeter()
+        meter = PullProgressTracker()
         try:
-            pull = self._docker.images.pull(image, tag=image_tag(image), platform=platform or None, auth=_auth(login))
+            pull = self._docker.images.pull(
+                image, tag=choose_default_pull_tag(image), platform=platform or None, auth=_make_auth_config(login)
+            )
             async with pull as documents:
                 while steps := await documents.get_all():
                     for step in steps:
@@ -253,7 +255,7 @@ class EngineImages:
         except DockerError as error:
             if _is_refusal(error.message):
                 raise RegistryRefused(error.message) from error
-            message = f"cannot pull {image}: {without_socket(error.message)}"
+            message = f"cannot pull {image}: {strip_socket_addresses(error.message)}"
             if error.status == 400:
                 raise InvalidSpec(message) from error
             unknown = any(phrase in error.message.lower() for phrase in _NOT_IN_REGISTRY)
@@ -270,7 +272,7 @@ class _ExportChunks(AsyncIterator[bytes]):
 
 def _reject_builtin_image(image: str) -> None:
     """Reject the embedded engine's built-in image: a registry could only have an unrelated image of that name."""
-    if is_builtin(image):
+    if is_builtin_image(image):
         raise InvalidSpec(f"{WHOAMI_IMAGE} is part of the process engine. With Docker, use an image such as nginx")
 
 
@@ -289,7 +291,7 @@ def _is_refusal(message: str) -> bool:
     return any(phrase in message.lower() for phrase in _REFUSED)
 
 
-def _auth(login: RegistryLogin | None) -> dict[str, str] | None:
+def _make_auth_config(login: RegistryLogin | None) -> dict[str, str] | None:
     """Convert registry credentials to Docker's AuthConfig."""
     if login is None:
         return None

@@ -37,10 +37,10 @@ def json_files(folder: Path) -> list[Path]:
 
     For example: ``ID-json.log.2.gz``, ``ID-json.log.1``, ``ID-json.log``.
     """
-    return sorted(folder.glob("*-json.log*"), key=lambda path: -_age(path))
+    return sorted(folder.glob("*-json.log*"), key=lambda path: -_parse_rotation_number(path))
 
 
-def _age(path: Path) -> int:
+def _parse_rotation_number(path: Path) -> int:
     number = path.name.removesuffix(".gz").rpartition(".")[2]
     return int(number) if number.isdecimal() else 0
 
@@ -51,13 +51,13 @@ def read_json_files(paths: Sequence[Path]) -> Iterator[LogLines]:
     for path in paths:
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
             while rows := list(islice(file, _BATCH_SIZE)):
-                if lines := joiner.take([message for row in rows if (message := _message(row)) is not None]):
+                if lines := joiner.take([message for row in rows if (message := _parse_log_record(row)) is not None]):
                     yield lines
     if lines := joiner.close():
         yield lines
 
 
-def _message(row: bytes) -> Message | None:
+def _parse_log_record(row: bytes) -> Message | None:
     """Convert a log file record to the message that the engine's API would send, or None if it is damaged.
 
     The file omits the timestamp's trailing zeros, so they are restored here.

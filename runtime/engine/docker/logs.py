@@ -14,7 +14,7 @@ from runtime.engine.docker.errors import LOG_ERRORS, translate_docker_errors
 from runtime.engine.docker_api.errors import DockerAnswerError
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.streams import ResponseStream
-from runtime.engine.docker_api.times import unix_seconds
+from runtime.engine.docker_api.times import parse_unix_seconds
 
 _MAX_CHUNKS_PER_LINE = LINE_LIMIT_BYTES // (16 * 1024)
 _SECOND = len("2026-01-02T15:04:05.")
@@ -36,7 +36,7 @@ class LineJoiner:
             # The fast path: a message is nearly always one whole line.
             if text.endswith(b"\n") and not self._unfinished:
                 line = text[:-2] if text.endswith(b"\r\n") else text[:-1]
-                lines.append(LogLine(_stream(message), self._time_s(stamp), line))
+                lines.append(LogLine(_stream(message), self._parse_timestamp_s(stamp), line))
             else:
                 self._add_chunk(message, stamp, text, lines)
         return lines
@@ -47,7 +47,7 @@ class LineJoiner:
         return [LogLine(_NAMES[stream], time_s, bytes(text)) for stream, (time_s, text) in unfinished.items()]
 
     def _add_chunk(self, message: Message, stamp: bytes, text: bytes, lines: LogLines) -> None:
-        time_s, line = self._unfinished.pop(message.stream, (self._time_s(stamp), bytearray()))
+        time_s, line = self._unfinished.pop(message.stream, (self._parse_timestamp_s(stamp), bytearray()))
         line += text
         ended = line.endswith(b"\n")
         if ended:
@@ -60,12 +60,12 @@ class LineJoiner:
         else:
             self._unfinished[message.stream] = time_s, line
 
-    def _time_s(self, stamp: bytes) -> float:
+    def _parse_timestamp_s(self, stamp: bytes) -> float:
         """Parse a time. The whole seconds are cached, because thousands of lines can share them."""
         if len(stamp) != _STAMP or not stamp.endswith(b"Z"):
-            return unix_seconds(stamp.decode("ascii", "replace")) or 0.0
+            return parse_unix_seconds(stamp.decode("ascii", "replace")) or 0.0
         if stamp[:_SECOND] != self._second:
-            self._second_s = unix_seconds(f"{stamp[: _SECOND - 1].decode('ascii', 'replace')}Z") or 0.0
+            self._second_s = parse_unix_seconds(f"{stamp[: _SECOND - 1].decode('ascii', 'replace')}Z") or 0.0
             self._second = stamp[:_SECOND]
         return self._second_s + int(stamp[_SECOND:-1]) / 1_000_000_000
 

@@ -67,8 +67,10 @@ class DockerEngineNetworks:
 
     async def create(self, spec: NetworkSpec) -> None:
         with translate_docker_errors({}):
-            version = _version(await self._docker.system.ping())
-            await self._docker.networks.create(_config(spec, closed=version >= _DROPS_ROUTED_PACKETS_SINCE))
+            version = _parse_api_version(await self._docker.system.ping())
+            await self._docker.networks.create(
+                _build_network_config(spec, closed=version >= _DROPS_ROUTED_PACKETS_SINCE)
+            )
 
     async def remove(self, name: str) -> None:
         """Remove the network, if it exists. Raises EngineError while containers are attached."""
@@ -86,12 +88,12 @@ class DockerEngineNetworks:
         return shown.state.pid or None
 
 
-def _version(text: str) -> tuple[int, ...]:
+def _parse_api_version(text: str) -> tuple[int, ...]:
     """Parse an API version; empty if the engine did not send one."""
     return tuple(int(part) for part in text.split(".") if part.isdecimal())
 
 
-def _config(spec: NetworkSpec, *, closed: bool) -> dict[str, Any]:
+def _build_network_config(spec: NetworkSpec, *, closed: bool) -> dict[str, Any]:
     """Return the body of POST /networks/create.
 
     `closed` says whether this engine version drops packets from other nodes by default.

@@ -10,15 +10,15 @@ import structlog
 
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.docker_api.containers import DockerContainer
-from runtime.engine.docker_api.responses import Container, Isolation, decoded
-from runtime.engine.reserve import CgroupPlacement, Limits, Reserve
+from runtime.engine.docker_api.responses import Container, KernelAndCgroupInfo, decoded
+from runtime.engine.reserve import CgroupPlacement, CombinedLimits, Reserve
 
 log = structlog.get_logger()
 
 
 def read_placement(info: Mapping[str, Any], docker_host: str) -> CgroupPlacement:
     """Determine from the response of GET /info whether and how containers can share a parent cgroup."""
-    engine = decoded(Isolation, info)
+    engine = decoded(KernelAndCgroupInfo, info)
     # A socket may also lead into a virtual machine, as that of Docker Desktop does.
     if not docker_host.startswith("unix:") or engine.kernel_version not in (None, os.uname().release):
         return CgroupPlacement(obstacle="the engine runs on another machine")
@@ -63,7 +63,7 @@ class ContainerPlacer:
         async def create(body: Mapping[str, Any]) -> DockerContainer:
             return await (containers.create_or_replace(name, body) if replace else containers.create(body, name=name))
 
-        settings = await self._prepare(Reserve.recall)
+        settings = await self._prepare(Reserve.get_cached_limits)
         try:
             return await create({**config, "HostConfig": settings | config["HostConfig"]})
         except DockerError as error:
@@ -74,7 +74,9 @@ class ContainerPlacer:
         self._disable_reserve(f"the engine refuses the cgroup: {refusal}")
         return container
 
-    async def _prepare(self, find_limits: Callable[[Reserve, CgroupPlacement], Awaitable[Limits]]) -> dict[str, Any]:
+    async def _prepare(
+        self, find_limits: Callable[[Reserve, CgroupPlacement], Awaitable[CombinedLimits]]
+    ) -> dict[str, Any]:
         """Return the HostConfig fields that put a container under the parent cgroup."""
         if self._reserve is None or self._is_refused:
             return {}
@@ -96,14 +98,14 @@ class ContainerPlacer:
         await container.start()
         if parent is None or self._is_confirmed or self._reserve is None:
             return
-        if self._reserve.cgroups.has_child(parent.lstrip("/"), container.id):
+        if self._reserve.cgroups.has_container_as_child(parent.lstrip("/"), container.id):
             self._is_confirmed = True
             return
         shown = decoded(Container, await container.show())
         if shown.state.status == "running" and shown.host_config.cgroup_parent == parent:
             self._disable_reserve("the engine's containers are not in the cgroups that the daemon sees")
 
-    def cannot_start(self, document: Mapping[str, Any]) -> bool:
+    def has_stale_cgroup_parent(self, document: Mapping[str, Any]) -> bool:
         """Return whether a stopped container's parent cgroup is a path, which the current systemd driver rejects.
 
         `document` is the response of GET /containers/{id}/json.

@@ -17,7 +17,7 @@ _TIMEOUT_S = 2.0
 """A short timeout, because a node may be unable to reach a registry that its engine reaches through a proxy."""
 
 
-async def digest_of(image: str, login: RegistryLogin | None = None) -> str | None:
+async def fetch_registry_digest(image: str, login: RegistryLogin | None = None) -> str | None:
     """Return the image's current digest according to its registry, or None if the lookup fails.
 
     After a failure, callers ask the engine instead, and report the engine's error.

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from runtime.engine.base import ContainerSetup, Mount
+from runtime.engine.base import ForeignContainerDetails, Mount
 from runtime.engine.docker_api.responses import MountPoint, decoded
 
 
@@ -51,8 +51,8 @@ class _Container(Struct, rename="pascal"):
     mounts: list[MountPoint] | None = None
 
 
-def read_setup(document: Mapping[str, Any]) -> ContainerSetup:
-    """Parse the response of GET /containers/{id}/json into a `ContainerSetup`."""
+def parse_container_details(document: Mapping[str, Any]) -> ForeignContainerDetails:
+    """Parse the response of GET /containers/{id}/json into a `ForeignContainerDetails`."""
     container = decoded(_Container, document)
     policy, health = container.host_config.restart_policy or _RestartPolicy(), container.state.health or _Health()
     retries = f":{policy.maximum_retry_count}" if policy.maximum_retry_count else ""
@@ -72,7 +72,7 @@ def read_setup(document: Mapping[str, Any]) -> ContainerSetup:
         for binding in bindings or ()
         if binding.host_port.isdecimal()
     )
-    return ContainerSetup(
+    return ForeignContainerDetails(
         restart_policy=(policy.name or "no") + retries,
         mounts=tuple(mounts),
         host_ports=frozenset(ports),

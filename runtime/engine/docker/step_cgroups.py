@@ -83,20 +83,20 @@ class StepCgroups:
 
         `limited` is the result of the previous call.
         """
-        steps = list(self._steps())
+        steps = list(self._list_step_cgroups())
         each = limits
         if len(steps) > 1:
-            self._kill_largest(steps, limits.memory_bytes)
+            self._kill_largest_if_over_limit(steps, limits.memory_bytes)
             if limits.cpu_cores < (os.cpu_count() or 1):
                 each = replace(limits, cpu_cores=limits.cpu_cores / len(steps))
         return {step: each for step in steps if limited.get(step) == each or self._limit(step, each)}
 
-    def _kill_largest(self, steps: list[Path], most_bytes: int) -> None:
+    def _kill_largest_if_over_limit(self, steps: list[Path], most_bytes: int) -> None:
         """Kill the step that uses the most memory, if all steps together exceed `most_bytes`."""
         used = {step: self._cgroups.memory_bytes(self._group(step)) for step in steps}
         if sum(used.values()) <= most_bytes:
             return
-        for process in _processes(max(steps, key=used.__getitem__)):
+        for process in _read_step_pids(max(steps, key=used.__getitem__)):
             if process != "0":  # A process outside the daemon's own PID namespace.
                 with suppress(ProcessLookupError):
                     os.kill(int(process), signal.SIGKILL)
@@ -104,22 +104,22 @@ class StepCgroups:
     def _group(self, step: Path) -> str:
         return str(step.relative_to(self._main))
 
-    def _steps(self) -> Iterator[Path]:
+    def _list_step_cgroups(self) -> Iterator[Path]:
         for pattern in _STEPS if self._unified else _STEPS_V1:
             with suppress(FileNotFoundError):  # The cgroup was removed in the meantime.
                 yield from self._main.glob(f"{pattern}/")
 
     def _limit(self, step: Path, limits: StepLimits) -> bool:
         """Write a step's limits and return whether that succeeded. It can fail while the step is starting or ending."""
-        processes = _processes(step)
+        processes = _read_step_pids(step)
         paths: dict[Path, int | str] = {self._proc / process / "oom_score_adj": OOM_SCORE for process in processes}
-        for name, value in (_files(limits) if self._unified else _files_v1(limits)).items():
+        for name, value in (_map_v2_limit_files(limits) if self._unified else _map_v1_limit_files(limits)).items():
             paths[self._cgroups.folder(name.partition(".")[0], self._group(step)) / name] = value
         failed = [path for path, value in paths.items() if not _write(path, str(value))]
         return bool(processes) and not failed
 
 
-def _processes(step: Path) -> list[str]:
+def _read_step_pids(step: Path) -> list[str]:
     """Return the pids in a step's cgroup, or an empty list if the step has ended."""
     try:
         return (step / "cgroup.procs").read_text().split()
@@ -138,7 +138,7 @@ def _write(path: Path, value: str) -> bool:
     return True
 
 
-def _files(limits: StepLimits) -> dict[str, int | str]:
+def _map_v2_limit_files(limits: StepLimits) -> dict[str, int | str]:
     return {
         "memory.max": limits.memory_bytes,
         "memory.swap.max": 0,
@@ -149,7 +149,7 @@ def _files(limits: StepLimits) -> dict[str, int | str]:
     }
 
 
-def _files_v1(limits: StepLimits) -> dict[str, int | str]:
+def _map_v1_limit_files(limits: StepLimits) -> dict[str, int | str]:
     return {
         "memory.limit_in_bytes": limits.memory_bytes,
         # Memory and swap together.

@@ -15,7 +15,7 @@ import anyio.to_thread
 from msgspec.structs import replace
 
 from runtime.engine.base import Mount, VolumeState
-from runtime.engine.docker.values import volume_state
+from runtime.engine.docker.values import parse_volume_state
 from runtime.engine.docker.volume_access import is_reachable, make_from_archive
 from runtime.engine.docker_api import Docker
 from runtime.engine.docker_api.responses import Volume, decoded
@@ -25,22 +25,22 @@ from runtime.engine.sub_directories import make_sub_directory
 _SINCE = (1, 45)
 
 
-def mounts_sub_paths(docker: Docker) -> bool:
+def supports_sub_paths(docker: Docker) -> bool:
     """Return whether the engine natively supports mounting a subdirectory of a volume."""
     return docker.api >= _SINCE
 
 
 async def convert_sub_paths_to_binds(docker: Docker, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:
     """Replace sub-path mounts with bind mounts if the engine lacks native support. Raises DockerError."""
-    if mounts_sub_paths(docker) or not any(mount.sub_path for mount in mounts):
+    if supports_sub_paths(docker) or not any(mount.sub_path for mount in mounts):
         return mounts
     return tuple([await _convert_to_bind(docker, mount) if mount.sub_path else mount for mount in mounts])
 
 
 async def _convert_to_bind(docker: Docker, mount: Mount) -> Mount:
-    volume = volume_state(decoded(Volume, await (await docker.volumes.get(mount.source)).show()))
+    volume = parse_volume_state(decoded(Volume, await (await docker.volumes.get(mount.source)).show()))
     if volume.on_demand:
-        raise _unsupported(docker, mount.sub_path)
+        raise _make_unsupported_error(docker, mount.sub_path)
     return replace(mount, kind="bind", source=os.path.join(volume.path, mount.sub_path), sub_path="", is_scratch=False)
 
 
@@ -48,13 +48,13 @@ async def make_directory(docker: Docker, volume: VolumeState, path: str, image: 
     """Create a directory in a volume, for `Engine.make_directory`. Also raises DockerError."""
     if is_reachable(volume):
         await anyio.to_thread.run_sync(make_sub_directory, Path(volume.path), path)
-    elif mounts_sub_paths(docker):
+    elif supports_sub_paths(docker):
         await make_from_archive(docker, volume, path, image)
     else:
-        raise _unsupported(docker, path)
+        raise _make_unsupported_error(docker, path)
 
 
-def _unsupported(docker: Docker, path: str) -> InvalidSpec:
+def _make_unsupported_error(docker: Docker, path: str) -> InvalidSpec:
     return InvalidSpec(
         f"sub_path {path!r}: this engine (API {docker.api[0]}.{docker.api[1]}) can only mount a part of a local volume,"
         " and the daemon must be root on its machine; Docker 26 can mount a part of any volume"

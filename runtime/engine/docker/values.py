@@ -69,7 +69,7 @@ _MIN_SHARES = 2
 _DEFAULT_STOP_TIMEOUT_S = 10
 
 
-def container_config(
+def build_container_config(
     spec: ContainerSpec, log_driver: str = _DEFAULT_LOG_DRIVER, *, podman: bool = False, address: str = ""
 ) -> dict[str, Any]:
     """Return the body of POST /containers/create for `spec`.
@@ -89,9 +89,9 @@ def container_config(
         # Hivemind runs all health checks itself, also that of the image.
         "Healthcheck": {"Test": ["NONE"]},
         "HostConfig": {
-            **_host_config(spec, podman=podman),
-            **_isolation(spec, podman=podman),
-            "LogConfig": _log_config(log_driver, spec.log_rotation),
+            **_build_host_config(spec, podman=podman),
+            **_build_isolation_config(spec, podman=podman),
+            "LogConfig": _build_log_config(log_driver, spec.log_rotation),
         },
     }
     if spec.stdin_open:
@@ -114,11 +114,11 @@ def container_config(
     return config
 
 
-def _host_config(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
+def _build_host_config(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
     host: dict[str, Any] = {
         # Hivemind decides whether, when and on which node a container is restarted.
         "RestartPolicy": {"Name": "no"},
-        "Mounts": [_mount(mount, podman=podman) for mount in spec.mounts],
+        "Mounts": [_build_mount_config(mount, podman=podman) for mount in spec.mounts],
     }
     if spec.network:
         host["NetworkMode"] = spec.network
@@ -147,7 +147,7 @@ def _host_config(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
     return host
 
 
-def _isolation(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
+def _build_isolation_config(spec: ContainerSpec, *, podman: bool) -> dict[str, Any]:
     """Return the HostConfig fields for the container's privileges and the namespaces that it shares with the host."""
     options, paths = list(spec.security_opt), dict[str, Any]()
     if _ALL_PATHS in options and not podman:
@@ -204,7 +204,7 @@ def _drop_unset(settings: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in settings.items() if value}
 
 
-def _log_config(driver: str, rotation: LogRotation) -> dict[str, Any]:
+def _build_log_config(driver: str, rotation: LogRotation) -> dict[str, Any]:
     """Return the LogConfig: the engine's default driver if its logs can be followed, otherwise json-file.
 
     Options that are not set here are the engine's defaults.
@@ -223,9 +223,9 @@ def _log_config(driver: str, rotation: LogRotation) -> dict[str, Any]:
             return {"Type": _DEFAULT_LOG_DRIVER, "Config": {"max-size": size, "max-file": files}}
 
 
-def _mount(mount: Mount, *, podman: bool) -> dict[str, Any]:
+def _build_mount_config(mount: Mount, *, podman: bool) -> dict[str, Any]:
     if mount.kind == "tmpfs":
-        return _tmpfs(mount, podman=podman)
+        return _build_tmpfs_mount(mount, podman=podman)
     document = {
         "Type": mount.kind,
         "Source": mount.source,
@@ -240,7 +240,7 @@ def _mount(mount: Mount, *, podman: bool) -> dict[str, Any]:
     return document
 
 
-def _tmpfs(mount: Mount, *, podman: bool) -> dict[str, Any]:
+def _build_tmpfs_mount(mount: Mount, *, podman: bool) -> dict[str, Any]:
     """Return the mount for an in-memory directory, usually as an anonymous tmpfs volume.
 
     With a mount of type `tmpfs`, runc before 1.2 keeps the permissions of the image's directory and makes root its
@@ -258,7 +258,7 @@ def _tmpfs(mount: Mount, *, podman: bool) -> dict[str, Any]:
     return {"Type": "volume", "Target": mount.target, "VolumeOptions": {"NoCopy": True, "DriverConfig": driver}}
 
 
-def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
+def parse_engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
     """Convert the response of GET /info to an `EngineInfo`."""
     info = decoded(Info, document)
     registries = info.registry_config or RegistryConfig()
@@ -307,7 +307,7 @@ def stop_timeout_s(document: Mapping[str, Any]) -> int:
     return _DEFAULT_STOP_TIMEOUT_S if seconds is None else seconds
 
 
-def container_state(document: Mapping[str, Any], engine_address: str) -> ContainerState:
+def parse_container_state(document: Mapping[str, Any], engine_address: str) -> ContainerState:
     """Convert the response of GET /containers/{id}/json to a `ContainerState`.
 
     Args:
@@ -333,20 +333,22 @@ def container_state(document: Mapping[str, Any], engine_address: str) -> Contain
         started_at_s=_unix_seconds(state.started_at),
         finished_at_s=finished_at_s,
         address=address,
-        address6=_address6(container) if address else None,
+        address6=_find_ipv6_address(container) if address else None,
         port_map={port: port for port in ports} if address else {},
         pid=state.pid or None,
-        writes=frozenset(map(_source, filter(_writes, container.mounts or ()))),
-        reads=frozenset(_source(mount) for mount in container.mounts or () if mount.type != "tmpfs" and not mount.rw),
-        network_of=_network_of(container.host_config),
-        image_volumes=_image_volumes(container),
+        writes=frozenset(map(_get_mount_source, filter(_writes, container.mounts or ()))),
+        reads=frozenset(
+            _get_mount_source(mount) for mount in container.mounts or () if mount.type != "tmpfs" and not mount.rw
+        ),
+        network_of=_parse_network_owner_id(container.host_config),
+        image_volumes=_find_image_volumes(container),
     )
 
 
-def _image_volumes(container: Container) -> dict[str, str]:
+def _find_image_volumes(container: Container) -> dict[str, str]:
     """Return the anonymous volumes that the engine created for the image's `VOLUME` paths, by path.
 
-    Requested mounts are excluded, because the volumes from `_tmpfs` have random names too.
+    Requested mounts are excluded, because the volumes from `_build_tmpfs_mount` have random names too.
     """
     requested = {normalize_path(mount.target) for mount in container.host_config.mounts or ()}
     unnamed = (
@@ -355,7 +357,7 @@ def _image_volumes(container: Container) -> dict[str, str]:
     return {path: mount.name for mount in unnamed if (path := normalize_path(mount.destination)) not in requested}
 
 
-def _network_of(host: HostConfig) -> str | None:
+def _parse_network_owner_id(host: HostConfig) -> str | None:
     mode = host.network_mode
     return mode.removeprefix(CONTAINER_MODE_PREFIX) if mode.startswith(CONTAINER_MODE_PREFIX) else None
 
@@ -364,7 +366,7 @@ def _writes(mount: MountPoint) -> bool:
     return mount.type != "tmpfs" and mount.rw
 
 
-def _source(mount: MountPoint) -> str:
+def _get_mount_source(mount: MountPoint) -> str:
     """Return a mount's volume name, even for a bind-mounted subdirectory (see `sub_paths`), or else its host path."""
     part = _VOLUME_SUB_PATH.search(mount.source or "")
     return mount.name or (part[1] or part[2] if part else mount.source)
@@ -387,7 +389,7 @@ def _address(container: Container, engine_address: str) -> str | None:
     return next((address for address in candidates if address), None)
 
 
-def _address6(container: Container) -> str | None:
+def _find_ipv6_address(container: Container) -> str | None:
     endpoints = container.network_settings.endpoints
     return next((endpoint.global_ipv6_address for endpoint in endpoints if endpoint.global_ipv6_address), None)
 
@@ -444,7 +446,7 @@ def container_stats(document: Mapping[str, Any]) -> ContainerStats | None:
     )
 
 
-def container_usage(document: Mapping[str, Any]) -> ContainerUsage | None:
+def parse_container_usage(document: Mapping[str, Any]) -> ContainerUsage | None:
     """Convert the response of GET /containers/{id}/stats to `ContainerUsage`, or None if the container is stopped."""
     stats, time = container_stats(document), cpu_time(document)
     if stats is None or time is None:
@@ -474,7 +476,7 @@ def _cpu_percent(sample: Stats) -> float:
     return max(0.0, used / passed * cores * 100) if passed > 0 else 0.0
 
 
-def engine_event(document: Mapping[str, Any]) -> EngineEvent:
+def parse_engine_event(document: Mapping[str, Any]) -> EngineEvent:
     """Convert a message of GET /events to an `EngineEvent`.
 
     Details after a colon in the action are removed: `exec_start: sh …` → `exec_start`.
@@ -492,7 +494,7 @@ def engine_event(document: Mapping[str, Any]) -> EngineEvent:
     )
 
 
-def volume_state(volume: Volume) -> VolumeState:
+def parse_volume_state(volume: Volume) -> VolumeState:
     bound = find_bound_path(volume.options)
     return VolumeState(
         name=volume.name,

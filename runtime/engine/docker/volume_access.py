@@ -49,19 +49,19 @@ async def set_access(docker: Docker, volume: VolumeState, access: Access, image:
             raise InvalidSpec("fs_group: with Podman, the daemon must be root on the engine's machine")
         return
     async with _mounted(docker, volume, image) as container:
-        entry = await _entry(container, _MOUNT_POINT)
-        mode = access.mode_after(entry.mode)
+        entry = await _read_tar_header(container, _MOUNT_POINT)
+        mode = access.compute_new_mode(entry.mode)
         gid = entry.gid if access.gid is None else access.gid
         uid = entry.uid or access.owner or 0
         if (entry.mode, entry.uid, entry.gid) != (mode, uid, gid):
             entry.mode, entry.uid, entry.gid = mode, uid, gid
-            await container.put_archive("/", _archive([entry]))
+            await container.put_archive("/", _build_tar([entry]))
 
 
 async def make_from_archive(docker: Docker, volume: VolumeState, path: str, image: str) -> None:
     """Create the directory `path` in the volume, with the owner and the permissions of the volume's own directory."""
     async with _mounted(docker, volume, image) as container:
-        model, place = await _entry(container, _MOUNT_POINT), _MOUNT_POINT
+        model, place = await _read_tar_header(container, _MOUNT_POINT), _MOUNT_POINT
         missing: list[tarfile.TarInfo] = []
         for part in filter(None, path.split("/")):
             place += f"/{part}"
@@ -70,7 +70,7 @@ async def make_from_archive(docker: Docker, volume: VolumeState, path: str, imag
                 entry.type, entry.mode, entry.uid, entry.gid = tarfile.DIRTYPE, model.mode, model.uid, model.gid
                 missing.append(entry)
         if missing:
-            await container.put_archive("/", _archive(missing))
+            await container.put_archive("/", _build_tar(missing))
 
 
 @asynccontextmanager
@@ -95,7 +95,7 @@ async def _mounted(docker: Docker, volume: VolumeState, image: str) -> AsyncIter
 
 async def _exists(container: DockerContainer, path: str) -> bool:
     try:
-        await _entry(container, path)
+        await _read_tar_header(container, path)
     except DockerError as error:
         if error.status != 404:
             raise
@@ -103,7 +103,7 @@ async def _exists(container: DockerContainer, path: str) -> bool:
     return True
 
 
-async def _entry(container: DockerContainer, path: str) -> tarfile.TarInfo:
+async def _read_tar_header(container: DockerContainer, path: str) -> tarfile.TarInfo:
     """Return the tar header of a file or directory in the container. Only the start of the archive is read."""
     head = b""
     async with container.get_archive(f"/{path}") as pieces:
@@ -114,7 +114,7 @@ async def _entry(container: DockerContainer, path: str) -> tarfile.TarInfo:
     return entry
 
 
-def _archive(entries: Iterable[tarfile.TarInfo]) -> bytes:
+def _build_tar(entries: Iterable[tarfile.TarInfo]) -> bytes:
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for entry in entries:

@@ -11,7 +11,7 @@ from runtime.engine.docker_api.connection import PING, EngineConnection
 from runtime.engine.docker_api.containers import DockerContainers
 from runtime.engine.docker_api.events import DockerEvents
 from runtime.engine.docker_api.images import DockerImages
-from runtime.engine.docker_api.local_host import find_local_host
+from runtime.engine.docker_api.local_host import find_local_socket_url
 from runtime.engine.docker_api.networks import DockerNetworks
 from runtime.engine.docker_api.volumes import DockerVolumes
 
@@ -49,7 +49,7 @@ class Docker:
     """
 
     def __init__(self, url: str | None = None, *, ssl_context: ssl.SSLContext | None = None) -> None:
-        self.docker_host = url or os.environ.get("DOCKER_HOST") or find_local_host()
+        self.docker_host = url or os.environ.get("DOCKER_HOST") or find_local_socket_url()
         self._connection = EngineConnection(self.docker_host, ssl_context)
         self.containers = DockerContainers(self._connection)
         self.images = DockerImages(self._connection)

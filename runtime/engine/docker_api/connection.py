@@ -13,7 +13,7 @@ import msgspec
 from runtime.engine.docker_api.connection_pool import ConnectionPool, Content, EngineResponse
 from runtime.engine.docker_api.errors import DockerAnswerError, DockerConnectionError, DockerError
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, TcpAddress, connect
-from runtime.engine.docker_api.podman_errors import docker_status
+from runtime.engine.docker_api.podman_errors import map_to_docker_status
 from runtime.engine.docker_api.responses import DECODE_ERRORS
 
 PING = "/_ping"
@@ -109,7 +109,7 @@ class EngineConnection:
             api = self.api
             versioned = target if path == PING else f"/v{api[0]}.{api[1]}{target}"
             answer = await self._send(method, versioned, sent, content, timeout_s)
-            self._negotiate(answer)
+            self._update_api_version(answer)
             if answer.status < 400:
                 return answer
             await self._read(answer)
@@ -133,7 +133,7 @@ class EngineConnection:
         except BrokenConnection as error:
             raise DockerConnectionError(f"no response from the Docker engine at {self.url}: {error}") from error
 
-    def _negotiate(self, answer: EngineResponse) -> None:
+    def _update_api_version(self, answer: EngineResponse) -> None:
         """Update the negotiated API version from a response.
 
         Every response names the engine's newest version, even a response that rejects the requested version.
@@ -200,4 +200,4 @@ def _make_error(answer: EngineResponse) -> DockerError:
         message = document["message"].strip()
     else:
         message = answer.body.decode(errors="replace").strip()
-    return DockerError(docker_status(answer.status, document), message or f"status {answer.status}")
+    return DockerError(map_to_docker_status(answer.status, document), message or f"status {answer.status}")

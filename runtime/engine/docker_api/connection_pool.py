@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 import h11
 
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
-from runtime.engine.docker_api.raw_body import RawBody
+from runtime.engine.docker_api.raw_body import ChunkedBodyReader
 
 MAX_IDLE_CONNECTIONS, MAX_IDLE_S = 16, 30.0
 _READ_BYTES = 64 * 1024
@@ -31,8 +31,8 @@ class EngineResponse:
     def __init__(
         self,
         head: h11.Response | h11.InformationalResponse,
-        exchange: _Exchange,
-        release: Callable[[_Exchange], Awaitable[None]],
+        exchange: _HttpExchange,
+        release: Callable[[_HttpExchange], Awaitable[None]],
     ) -> None:
         self._headers = dict(reversed(list(head.headers)))
         self._exchange = exchange
@@ -52,7 +52,7 @@ class EngineResponse:
         reused.
         """
         if raw and self.header("Transfer-Encoding") == "chunked":
-            return RawBody(self._exchange.detach())
+            return ChunkedBodyReader(self._exchange.detach())
         return self._exchange
 
     async def read(self) -> None:
@@ -73,7 +73,7 @@ class EngineResponse:
         return self._exchange.detach()
 
 
-class _Exchange(AsyncIterator[bytes]):
+class _HttpExchange(AsyncIterator[bytes]):
     """One request and its response. Iterates over the response's body. Methods raise BrokenConnection."""
 
     def __init__(self, stream: NetworkStream, timeout_s: float | None, *, keep: bool) -> None:
@@ -184,7 +184,7 @@ class ConnectionPool:
         """
         stream = (None if own_connection else await self._take_idle()) or await self._connect()
         self._busy.add(stream)
-        exchange = _Exchange(stream, timeout_s, keep=not own_connection)
+        exchange = _HttpExchange(stream, timeout_s, keep=not own_connection)
         try:
             await exchange.send(method, target, headers, content)
             return EngineResponse(await exchange.receive_head(), exchange, self._release)
@@ -203,7 +203,7 @@ class ConnectionPool:
             await stream.aclose()
         return None
 
-    async def _release(self, exchange: _Exchange) -> None:
+    async def _release(self, exchange: _HttpExchange) -> None:
         stream = exchange.stream
         if stream not in self._busy:
             return  # `aclose` has closed it.

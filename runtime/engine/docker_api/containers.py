@@ -11,7 +11,7 @@ from runtime.engine.docker_api.connection import RESPONSE_TIMEOUT_S, EngineConne
 from runtime.engine.docker_api.errors import DockerError
 from runtime.engine.docker_api.exec import Exec, Stream
 from runtime.engine.docker_api.multiplexed import Message
-from runtime.engine.docker_api.responses import Created, decoded
+from runtime.engine.docker_api.responses import CreateResponse, decoded
 from runtime.engine.docker_api.streams import ResponseStream, frame_stream, json_stream, raw_stream
 
 
@@ -27,7 +27,7 @@ class DockerContainers:
         Calls GET /containers/json.
         """
         answer = await self._connection.json(builtins.list[dict[str, Any]], "GET", "/containers/json", params=params)
-        return [DockerContainer(self._connection, decoded(Created, summary).id, summary) for summary in answer]
+        return [DockerContainer(self._connection, decoded(CreateResponse, summary).id, summary) for summary in answer]
 
     async def create(self, config: Mapping[str, Any], *, name: str | None = None) -> DockerContainer:
         """Create a container without starting it.
@@ -35,7 +35,7 @@ class DockerContainers:
         Calls POST /containers/create.
         """
         answer = await self._connection.json(
-            Created, "POST", "/containers/create", params={"name": name}, json=dict(config)
+            CreateResponse, "POST", "/containers/create", params={"name": name}, json=dict(config)
         )
         return DockerContainer(self._connection, answer.id)
 
@@ -66,7 +66,7 @@ class DockerContainers:
         Calls GET /containers/{id}/json.
         """
         answer = await self.container(container_id).show()
-        return DockerContainer(self._connection, decoded(Created, answer).id, answer)
+        return DockerContainer(self._connection, decoded(CreateResponse, answer).id, answer)
 
     def container(self, container_id: str) -> DockerContainer:
         """Return a handle for a container id or name, without contacting the engine."""
@@ -237,7 +237,7 @@ class DockerContainer:
         }
         if workdir:
             body["WorkingDir"] = workdir
-        answer = await self._connection.json(Created, "POST", f"{self._path}/exec", json=body)
+        answer = await self._connection.json(CreateResponse, "POST", f"{self._path}/exec", json=body)
         return Exec(self._connection, answer.id, tty=tty)
 
     def changes(self) -> ResponseStream[Message]:

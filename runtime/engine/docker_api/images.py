@@ -35,14 +35,16 @@ class DockerImages:
 
         Calls GET /images/{name}/json.
         """
-        return await self._connection.json(dict[str, Any], "GET", f"/images/{_quoted(name)}/json")
+        return await self._connection.json(dict[str, Any], "GET", f"/images/{_quote_image_name(name)}/json")
 
     async def history(self, name: str) -> builtins.list[dict[str, Any]]:
         """Return the image's build history, with its layers.
 
         Calls GET /images/{name}/history.
         """
-        return await self._connection.json(builtins.list[dict[str, Any]], "GET", f"/images/{_quoted(name)}/history")
+        return await self._connection.json(
+            builtins.list[dict[str, Any]], "GET", f"/images/{_quote_image_name(name)}/history"
+        )
 
     async def distribution(self, name: str, *, auth: Mapping[str, str] | None = None) -> dict[str, Any]:
         """Look up the image's `Descriptor` and `Platforms` in its registry.
@@ -50,7 +52,10 @@ class DockerImages:
         Calls GET /distribution/{name}/json.
         """
         return await self._connection.json(
-            dict[str, Any], "GET", f"/distribution/{_quoted(name)}/json", headers=_registry_auth(auth)
+            dict[str, Any],
+            "GET",
+            f"/distribution/{_quote_image_name(name)}/json",
+            headers=_make_registry_auth_header(auth),
         )
 
     def pull(
@@ -66,8 +71,8 @@ class DockerImages:
         If neither `tag` is given nor `from_image` has a tag or digest, the engine pulls all tags.
         POST /images/create?fromImage=
         """
-        params = {"fromImage": from_image, "tag": tag, "platform": platform, **_podman_options(from_image)}
-        headers = _registry_auth(auth)
+        params = {"fromImage": from_image, "tag": tag, "platform": platform, **_make_podman_tls_params(from_image)}
+        headers = _make_registry_auth_header(auth)
         return json_stream(
             lambda: self._connection.open("POST", "/images/create", params=params, headers=headers), raw=True
         )
@@ -79,8 +84,8 @@ class DockerImages:
 
         Calls POST /images/{name}/push.
         """
-        headers = _registry_auth(auth or {})
-        path, params = f"/images/{_quoted(name)}/push", {"tag": tag, **_podman_options(name)}
+        headers = _make_registry_auth_header(auth or {})
+        path, params = f"/images/{_quote_image_name(name)}/push", {"tag": tag, **_make_podman_tls_params(name)}
         return json_stream(lambda: self._connection.open("POST", path, params=params, headers=headers))
 
     async def tag(self, name: str, repo: str, *, tag: str | None = None) -> None:
@@ -88,7 +93,9 @@ class DockerImages:
 
         Calls POST /images/{name}/tag.
         """
-        await self._connection.request("POST", f"/images/{_quoted(name)}/tag", params={"repo": repo, "tag": tag})
+        await self._connection.request(
+            "POST", f"/images/{_quote_image_name(name)}/tag", params={"repo": repo, "tag": tag}
+        )
 
     async def delete(self, name: str, *, force: bool = False, noprune: bool = False) -> builtins.list[dict[str, Any]]:
         """Delete an image. Returns what was deleted and untagged.
@@ -98,7 +105,7 @@ class DockerImages:
         return await self._connection.json(
             builtins.list[dict[str, Any]],
             "DELETE",
-            f"/images/{_quoted(name)}",
+            f"/images/{_quote_image_name(name)}",
             params={"force": force, "noprune": noprune},
         )
 
@@ -146,10 +153,10 @@ class DockerImages:
 
         Calls GET /images/{name}/get.
         """
-        return raw_stream(lambda: self._connection.open("GET", f"/images/{_quoted(name)}/get"))
+        return raw_stream(lambda: self._connection.open("GET", f"/images/{_quote_image_name(name)}/get"))
 
 
-def _podman_options(name: str) -> dict[str, bool]:
+def _make_podman_tls_params(name: str) -> dict[str, bool]:
     """Return the parameter that lets Podman use plain HTTP for a loopback registry.
 
     Docker does that by default, and ignores this parameter.
@@ -157,12 +164,12 @@ def _podman_options(name: str) -> dict[str, bool]:
     return {"tlsVerify": False} if name.startswith("127.") else {}
 
 
-def _quoted(name: str) -> str:
+def _quote_image_name(name: str) -> str:
     # The engine expects slashes and colons in names unquoted.
     return quote(name, safe="/:@")
 
 
-def _registry_auth(auth: Mapping[str, str] | None) -> dict[str, str]:
+def _make_registry_auth_header(auth: Mapping[str, str] | None) -> dict[str, str]:
     if auth is None:
         return {}
     return {"X-Registry-Auth": base64.urlsafe_b64encode(msgspec.json.encode(dict(auth))).decode()}

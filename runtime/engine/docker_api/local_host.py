@@ -19,7 +19,7 @@ def find_installed_engine() -> Literal["docker", "podman"] | None:
     return "podman" if shutil.which("podman", path=path) else None
 
 
-def find_local_host() -> str:
+def find_local_socket_url() -> str:
     """Return the URL of Docker's socket or, for root on a machine that has only Podman, of Podman's socket."""
     is_podman = os.geteuid() == 0 and not os.path.exists(DOCKER_SOCKET) and find_installed_engine() == "podman"
     return f"unix://{PODMAN_SOCKET if is_podman else DOCKER_SOCKET}"

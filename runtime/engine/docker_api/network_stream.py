@@ -45,7 +45,7 @@ class NetworkStream:
         except anyio.EndOfStream:
             return b""
         except _STREAM_ERRORS as error:
-            raise BrokenConnection(_describe(error)) from error
+            raise BrokenConnection(_describe_stream_error(error)) from error
         raise BrokenConnection(f"nothing arrived for {timeout_s:g} s")
 
     def unread(self, data: bytes) -> None:
@@ -58,7 +58,7 @@ class NetworkStream:
         try:
             await self._stream.send(data)
         except _STREAM_ERRORS as error:
-            raise BrokenConnection(_describe(error)) from error
+            raise BrokenConnection(_describe_stream_error(error)) from error
 
     async def write_eof(self) -> None:
         """Close the sending side but keep reading possible. Does nothing over TLS, which has no half-close."""
@@ -67,7 +67,7 @@ class NetworkStream:
         try:
             await self._stream.send_eof()
         except _STREAM_ERRORS as error:
-            raise BrokenConnection(_describe(error)) from error
+            raise BrokenConnection(_describe_stream_error(error)) from error
 
     @property
     def is_readable(self) -> bool:
@@ -92,7 +92,7 @@ async def connect(address: str | TcpAddress) -> NetworkStream:
         with anyio.move_on_after(CONNECT_TIMEOUT_S):
             return NetworkStream(await (anyio.connect_unix(address) if isinstance(address, str) else _dial(address)))
     except (*_STREAM_ERRORS, anyio.EndOfStream) as error:
-        raise BrokenConnection(_describe(error)) from error
+        raise BrokenConnection(_describe_stream_error(error)) from error
     raise BrokenConnection(f"no connection within {CONNECT_TIMEOUT_S:g} s")
 
 
@@ -105,5 +105,5 @@ async def _dial(address: TcpAddress) -> ByteStream:
     )
 
 
-def _describe(error: Exception) -> str:
+def _describe_stream_error(error: Exception) -> str:
     return str(error) or str(error.__cause__ or "") or "the connection is closed"

@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote
 
 from runtime.engine.docker_api.connection import EngineConnection
-from runtime.engine.docker_api.responses import Created
+from runtime.engine.docker_api.responses import CreateResponse
 
 
 class DockerNetworks:
@@ -30,7 +30,7 @@ class DockerNetworks:
 
         Calls POST /networks/create.
         """
-        answer = await self._connection.json(Created, "POST", "/networks/create", json=config)
+        answer = await self._connection.json(CreateResponse, "POST", "/networks/create", json=config)
         return DockerNetwork(self._connection, answer.id)
 
     async def inspect(self, net_specs: str) -> dict[str, Any]:
@@ -45,7 +45,7 @@ class DockerNetworks:
 
         Calls GET /networks/{id}.
         """
-        answer = await self._connection.json(Created, "GET", f"/networks/{quote(net_specs, safe='')}")
+        answer = await self._connection.json(CreateResponse, "GET", f"/networks/{quote(net_specs, safe='')}")
         return DockerNetwork(self._connection, answer.id)
 
 

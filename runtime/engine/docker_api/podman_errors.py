@@ -22,7 +22,7 @@ _STATUS_OF_CAUSE: Mapping[str, int] = {
 }
 
 
-def docker_status(status: int, document: object) -> int:
+def map_to_docker_status(status: int, document: object) -> int:
     """Return the status that Docker would use for this error response."""
     cause = document.get("cause") if isinstance(document, dict) else None
     return _STATUS_OF_CAUSE.get(cause, status) if status == 500 and isinstance(cause, str) else status

@@ -20,7 +20,7 @@ class ChunkError(ValueError):
     """The data is not a chunked body."""
 
 
-def chunk_size(line: bytes | bytearray) -> int:
+def parse_chunk_size(line: bytes | bytearray) -> int:
     """Parse a chunk's size line. Raises ChunkError."""
     found = _SIZE_LINE.fullmatch(line)
     if found is None:
@@ -49,7 +49,7 @@ class ChunkDecoder:
         parts: list[bytes] = []
         start = 0
         while not self.ended and (line_end := buffer.find(b"\r\n", start)) >= 0:
-            size = chunk_size(buffer[start:line_end])
+            size = parse_chunk_size(buffer[start:line_end])
             end = line_end + 2 + size
             if size == 0:
                 self.ended = True
@@ -64,7 +64,7 @@ class ChunkDecoder:
         return b"".join(parts)
 
 
-class RawBody(AsyncIterator[bytes]):
+class ChunkedBodyReader(AsyncIterator[bytes]):
     """An iterator over the contents of a chunked body that starts at the next byte of `stream`.
 
     Raises BrokenConnection, also if the connection ends before the last chunk.

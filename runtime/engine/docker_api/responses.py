@@ -30,7 +30,7 @@ def decoded(kind: type[T], document: Any) -> T:
         raise DockerAnswerError(str(error)) from error
 
 
-class Created(Struct, rename="pascal"):
+class CreateResponse(Struct, rename="pascal"):
     """The response to the creation of a container, an exec or a network."""
 
     id: str
@@ -75,7 +75,7 @@ class Info(Struct, rename="pascal"):
         return ["driver-type", "io.containerd.snapshotter.v1"] in (self.driver_status or ())
 
 
-class Isolation(Struct, rename="pascal"):
+class KernelAndCgroupInfo(Struct, rename="pascal"):
     """The fields of GET /info that describe the engine's kernel and its use of cgroups."""
 
     kernel_version: str | None = None
@@ -239,7 +239,7 @@ class PullIdentity(Struct, rename="pascal"):
     repository: str = ""
 
 
-class Identity(Struct, rename="pascal"):
+class ImageOrigin(Struct, rename="pascal"):
     """The origin of an image, in Docker 29.2 and later. `pull` lists repositories, without the registry's port."""
 
     pull: list[PullIdentity] | None = None
@@ -281,7 +281,7 @@ class Image(Struct, rename="pascal"):
     repo_digests: list[str] | None = None
     architecture: str = ""
     config: ImageConfig | None = None
-    identity: Identity | None = None
+    identity: ImageOrigin | None = None
     root_fs: RootFs = field(default_factory=RootFs, name="RootFS")
 
 
@@ -295,7 +295,7 @@ class ImageSummary(Struct, rename="pascal"):
     repo_digests: list[str] | None = None
 
 
-class ImageStep(Struct, rename="pascal"):
+class ImageHistoryEntry(Struct, rename="pascal"):
     """An entry of GET /images/{name}/history."""
 
     created: int = 0
@@ -367,13 +367,13 @@ class Progress(Struct):
     total: int | None = None
 
 
-class LoadStep(Struct):
+class LoadProgressMessage(Struct):
     """One progress message of POST /images/load."""
 
     stream: str = ""
 
 
-class PullStep(Struct, rename="camel"):
+class PullProgressMessage(Struct, rename="camel"):
     """One progress message of POST /images/create."""
 
     status: str = ""

@@ -8,7 +8,7 @@ import re
 _RFC3339 = re.compile(r"(\d{4})-(\d\d)-(\d\d)[Tt ](\d\d):(\d\d):(\d\d)(\.\d+)?(?:[Zz]|([+-])(\d\d):(\d\d))")
 
 
-def unix_seconds(text: str) -> float | None:
+def parse_unix_seconds(text: str) -> float | None:
     """Convert a timestamp to Unix seconds. Raises ValueError.
 
     Returns None for the engine's zero time in year 1, which means never.

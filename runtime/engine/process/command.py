@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 
 from msgspec import Struct
 
-from consensus.model.engine_support import WHOAMI_IMAGE, is_builtin
+from consensus.model.engine_support import WHOAMI_IMAGE, is_builtin_image
 from runtime.engine.base import HOLDER_IMAGE, ContainerSpec
 from runtime.engine.errors import InvalidSpec
 
@@ -34,9 +34,9 @@ class UserIds(Struct, frozen=True):
     gid: int
 
 
-def task_argv(spec: ContainerSpec) -> tuple[str, ...]:
+def build_task_argv(spec: ContainerSpec) -> tuple[str, ...]:
     """Return the program to run and its arguments. Raises InvalidSpec if the spec has no command."""
-    if spec.command is None and is_builtin(spec.image):
+    if spec.command is None and is_builtin_image(spec.image):
         return (sys.executable, "-S", "-I", _WHOAMI_PROGRAM, *(spec.args or ()))
     if spec.image == HOLDER_IMAGE:
         return _WAIT
@@ -60,7 +60,7 @@ def unsupported(spec: ContainerSpec) -> list[str]:
     return [*lacking, "network_mode none"] if spec.network == "none" else lacking
 
 
-def task_env(
+def build_task_env(
     spec: ContainerSpec, *, address: str, port_map: Mapping[int, int], root: Path, volumes: Mapping[str, Path]
 ) -> dict[str, str]:
     """Return the task's complete environment. Nothing is inherited from the daemon.
@@ -93,7 +93,7 @@ def inside(root: Path, target: str) -> Path:
     return root.joinpath(*parts)
 
 
-def group_ids(groups: Iterable[str]) -> tuple[int, ...]:
+def resolve_group_ids(groups: Iterable[str]) -> tuple[int, ...]:
     """Resolve group names and numbers to group ids. Raises InvalidSpec for unknown names."""
     return tuple(map(_group_id, groups))
 
@@ -105,7 +105,7 @@ def _group_id(group: str) -> int:
         raise InvalidSpec(f"no group {group!r} on this machine") from None
 
 
-def user_ids(user: str) -> UserIds:
+def resolve_user_ids(user: str) -> UserIds:
     """Parse `name`, `uid`, `name:group` or `uid:gid`, as Docker does. Raises InvalidSpec for unknown names."""
     name, _, group = user.partition(":")
     try:

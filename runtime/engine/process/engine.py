@@ -26,7 +26,6 @@ from runtime import oom_scores
 from runtime.container_access import ContainerStats, LogLines
 from runtime.engine.access import Access, apply_access
 from runtime.engine.base import (
-    ContainerSetup,
     ContainerSpec,
     ContainerState,
     ContainerUsage,
@@ -34,6 +33,7 @@ from runtime.engine.base import (
     EngineEvent,
     EngineInfo,
     ExecResult,
+    ForeignContainerDetails,
     ImageLayer,
     ImageRef,
     LogFiles,
@@ -54,19 +54,26 @@ from runtime.engine.errors import (
     VolumeInUse,
 )
 from runtime.engine.process import files
-from runtime.engine.process.command import group_ids, inside, task_argv, task_env, unsupported, user_ids
+from runtime.engine.process.command import (
+    build_task_argv,
+    build_task_env,
+    inside,
+    resolve_group_ids,
+    resolve_user_ids,
+    unsupported,
+)
 from runtime.engine.process.cpu_groups import CpuGroups
 from runtime.engine.process.events import EventSubscription
 from runtime.engine.process.exec import ProcessExec, run_command
-from runtime.engine.process.identity import wait_ended
+from runtime.engine.process.identity import wait_for_exit
 from runtime.engine.process.logs import LogIterator
 from runtime.engine.process.metrics import UsageMeter, tree_usage
 from runtime.engine.process.ports import MANY_PORTS, free_ports, has_address
 from runtime.engine.process.task_files import TaskEnd, TaskFiles, TaskRun, TaskStart
-from runtime.engine.process.task_groups import TaskGroups
+from runtime.engine.process.task_groups import TaskCgroups
 from runtime.engine.process.volumes import Volumes
 from runtime.engine.registry_login import RegistryLogin
-from runtime.engine.reserve import Limits, Reserve
+from runtime.engine.reserve import CombinedLimits, Reserve
 from runtime.engine.sub_directories import make_sub_directory
 
 _MANY_MOUNTS = 32
@@ -96,7 +103,7 @@ class ProcessEngine:
         self._subscriptions: set[EventSubscription] = set()
         self._meter = UsageMeter()
         self._cpu_groups = CpuGroups()
-        self._task_groups = TaskGroups(reserve)
+        self._task_groups = TaskCgroups(reserve)
 
     @property
     def name(self) -> Literal["docker", "process"]:
@@ -172,13 +179,13 @@ class ProcessEngine:
         raise ImageNotFound(f"the process engine has no images, and so no {image.image_id}")
 
     async def create(self, spec: ContainerSpec) -> str:
-        task_argv(spec)
-        _stop_signal(spec.stop_signal or _STOP_SIGNAL)
+        build_task_argv(spec)
+        _parse_signal(spec.stop_signal or _STOP_SIGNAL)
         if lacking := unsupported(spec):
             raise InvalidSpec(f"{spec.name}: the process engine has no {', '.join(lacking)}")
         if spec.user:
-            user_ids(spec.user)
-        group_ids(spec.group_add)
+            resolve_user_ids(spec.user)
+        resolve_group_ids(spec.group_add)
         if os.geteuid() != 0 and (spec.user or spec.group_add):
             wanted = f"as another user ({spec.user})" if spec.user else "with more groups"
             raise InvalidSpec(f"{spec.name}: only root can run a task {wanted}")
@@ -186,14 +193,14 @@ class ProcessEngine:
             inside(Path("/"), mount.target)
         if any(task.spec.name == spec.name for task in self._tasks.values()):
             raise NameConflict(f"the name {spec.name} is taken by another task")
-        with _disk_errors():
+        with _translate_disk_errors():
             task = TaskFiles.create(self._tasks_folder, spec, time.time())
         self._tasks[task.engine_id] = task
         self._publish(task, "create")
         return task.engine_id
 
     async def start(self, engine_id: str) -> None:
-        async with self._exclusive(engine_id) as task:
+        async with self._lock_task(engine_id) as task:
             if task.running():
                 return
             limits = await self._task_groups.ensure_limits()
@@ -233,22 +240,24 @@ class ProcessEngine:
         given = [port for other in others if (run := other.run) is not None for port in run.port_map.values()]
         return free_ports(self._address, spec.ports, previous.port_map if previous else {}, given)
 
-    def _prepare(self, task: TaskFiles, port_map: dict[int, int], limits: Limits) -> None:
+    def _prepare(self, task: TaskFiles, port_map: dict[int, int], limits: CombinedLimits) -> None:
         spec = task.spec
-        owner = user_ids(spec.user) if spec.user else None
+        owner = resolve_user_ids(spec.user) if spec.user else None
         volumes = self._volumes.link(task.root, spec.mounts, time.time(), owner)
         workdir = inside(task.root, spec.workdir) if spec.workdir and spec.workdir != "/" else task.root
         workdir.mkdir(parents=True, exist_ok=True)
         if owner is not None:
             os.chown(task.root, owner.uid, owner.gid)
-        named = spec if spec.network_of is None else replace(spec, hostname=self._task(spec.network_of).spec.hostname)
-        env = task_env(named, address=self._address, port_map=port_map, root=task.root, volumes=volumes)
+        named = (
+            spec if spec.network_of is None else replace(spec, hostname=self._get_task(spec.network_of).spec.hostname)
+        )
+        env = build_task_env(named, address=self._address, port_map=port_map, root=task.root, volumes=volumes)
         cores = spec.cpu_limit_cores
         cpu_group = self._cpu_groups.limit(task.engine_id, cores) if cores is not None else None
         group = self._task_groups.create(task.engine_id, limits, has_pids_limit=spec.pids_limit is not None)
         task.begin(
             TaskRun(
-                argv=task_argv(spec),
+                argv=build_task_argv(spec),
                 env=env,
                 cwd=str(workdir),
                 uid=owner.uid if owner else None,
@@ -263,27 +272,27 @@ class ProcessEngine:
                 log_max_files=spec.log_rotation.max_files,
                 port_map=port_map,
                 env_file=spec.env_file,
-                groups=group_ids(spec.group_add),
+                groups=resolve_group_ids(spec.group_add),
                 ulimits={name: (limit.soft, limit.hard) for name, limit in spec.ulimits.items()},
             )
         )
 
     async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
-        async with self._exclusive(engine_id) as task:
-            number = _stop_signal(signal or task.spec.stop_signal or _STOP_SIGNAL)
+        async with self._lock_task(engine_id) as task:
+            number = _parse_signal(signal or task.spec.stop_signal or _STOP_SIGNAL)
             if started := task.running():
                 _signal_group(started, number)
                 with anyio.move_on_after(task.spec.stop_grace_s if grace_s is None else grace_s):
-                    await wait_ended(started.shim)
+                    await wait_for_exit(started.shim)
                 await self._kill_and_wait(started)
 
     async def kill(self, engine_id: str, *, signal: str = "SIGKILL") -> None:
-        task, started = self._running(engine_id)
-        _signal_group(started, _stop_signal(signal))
+        task, started = self._require_running(engine_id)
+        _signal_group(started, _parse_signal(signal))
         self._publish(task, "kill")
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:
-        async with self._exclusive(engine_id) as task:
+        async with self._lock_task(engine_id) as task:
             if started := task.running():
                 if not force:
                     raise ContainerRunning(f"{task.spec.name} is running: stop it first, or force its removal")
@@ -298,9 +307,9 @@ class ProcessEngine:
         self._publish(task, "destroy")
 
     async def inspect(self, engine_id: str) -> ContainerState:
-        return self._task(engine_id).state(self._address)
+        return self._get_task(engine_id).state(self._address)
 
-    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+    async def inspect_setup(self, engine_id: str) -> ForeignContainerDetails:
         raise InvalidSpec("the embedded engine has no containers of other programs")
 
     async def inspect_image(self, image_id: str) -> Mapping[str, object]:
@@ -340,7 +349,7 @@ class ProcessEngine:
         until_s: float | None = None,
         follow: bool = False,
     ) -> AsyncIterator[AsyncIterator[LogLines]]:
-        task = self._task(engine_id)
+        task = self._get_task(engine_id)
         yield LogIterator(
             task.log_folder,
             lambda: task.running() is not None,
@@ -355,16 +364,16 @@ class ProcessEngine:
         return LogFiles([] if task is None else sorted(task.log_folder.glob("*.log")), "records")
 
     async def stats(self, engine_id: str) -> ContainerStats:
-        task, started = self._running(engine_id)
+        task, started = self._require_running(engine_id)
         return await self._meter.sample(started.shim.pid, task.spec.memory_limit_bytes)
 
     async def usage(self, engine_id: str) -> ContainerUsage:
-        _, started = self._running(engine_id)
+        _, started = self._require_running(engine_id)
         used = await anyio.to_thread.run_sync(tree_usage, started.shim.pid)
         return ContainerUsage(cpu_s=used.cpu_s, memory_bytes=used.memory_bytes)
 
     async def cpu_time(self, engine_id: str) -> CpuTime:
-        _, started = self._running(engine_id)
+        _, started = self._require_running(engine_id)
         return await self._meter.cpu_time(started.shim.pid)
 
     async def exec(
@@ -387,10 +396,10 @@ class ProcessEngine:
         """Run a command in the task with streaming I/O. It is always killed on exit, regardless of `kill_at_end`."""
         run = self._current_run(engine_id)
         if workdir:
-            root = self._task(engine_id).root
+            root = self._get_task(engine_id).root
             run = replace(run, cwd=str(root if workdir == "/" else inside(root, workdir)))
         if user:
-            ids = user_ids(user)
+            ids = resolve_user_ids(user)
             if os.geteuid() == 0:
                 run = replace(run, uid=ids.uid, gid=ids.gid, groups=())
             elif ids.uid != os.geteuid():
@@ -406,16 +415,16 @@ class ProcessEngine:
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        async with files.open_tar_stream(self._current_run(engine_id), self._task(engine_id).root, path) as pieces:
+        async with files.open_tar_stream(self._current_run(engine_id), self._get_task(engine_id).root, path) as pieces:
             yield pieces
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
         """Return no changes, because a task has no image to differ from."""
-        self._task(engine_id)
+        self._get_task(engine_id)
         return {}
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
-        await files.unpack(self._current_run(engine_id), self._task(engine_id).root, path, pieces)
+        await files.unpack(self._current_run(engine_id), self._get_task(engine_id).root, path, pieces)
 
     async def create_volume(
         self,
@@ -425,7 +434,7 @@ class ProcessEngine:
         driver: str = "local",
         options: Mapping[str, str] | None = None,
     ) -> VolumeState:
-        with _disk_errors():
+        with _translate_disk_errors():
             return self._volumes.create(name, labels, driver, time.time(), options or {})
 
     async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
@@ -456,7 +465,7 @@ class ProcessEngine:
     async def aclose(self) -> None:
         """Do nothing: the engine holds no connections, and tasks keep running under their shims."""
 
-    def _task(self, engine_id: str) -> TaskFiles:
+    def _get_task(self, engine_id: str) -> TaskFiles:
         if task := self._tasks.get(engine_id):
             return task
         for task in self._tasks.values():
@@ -465,31 +474,31 @@ class ProcessEngine:
         raise ContainerNotFound(f"no task {engine_id}")
 
     @asynccontextmanager
-    async def _exclusive(self, engine_id: str) -> AsyncIterator[TaskFiles]:
+    async def _lock_task(self, engine_id: str) -> AsyncIterator[TaskFiles]:
         """Lock the task, so that a start cannot race with a stop or a removal."""
-        task = self._task(engine_id)
+        task = self._get_task(engine_id)
         async with self._locks[task.engine_id]:
             if task.engine_id not in self._tasks:
                 raise ContainerNotFound(f"no task {engine_id}")
-            with _disk_errors():
+            with _translate_disk_errors():
                 yield task
 
-    def _running(self, engine_id: str) -> tuple[TaskFiles, TaskStart]:
-        task = self._task(engine_id)
+    def _require_running(self, engine_id: str) -> tuple[TaskFiles, TaskStart]:
+        task = self._get_task(engine_id)
         started = task.running()
         if started is None:
             raise ContainerNotRunning(f"{task.spec.name} is not running")
         return task, started
 
     def _current_run(self, engine_id: str) -> TaskRun:
-        run = self._running(engine_id)[0].run
+        run = self._require_running(engine_id)[0].run
         if run is None:
             raise ContainerNotRunning(f"task {engine_id} is not running")
         return run
 
     async def _kill_and_wait(self, started: TaskStart) -> None:
         _signal_group(started, signals.SIGKILL)
-        await wait_ended(started.shim)
+        await wait_for_exit(started.shim)
 
     def _ended_state(self, engine_id: str) -> ContainerState | None:
         task = self._tasks.get(engine_id)
@@ -514,14 +523,14 @@ def _load_tasks(folder: Path) -> dict[str, TaskFiles]:
 
 
 @contextmanager
-def _disk_errors() -> Iterator[None]:
+def _translate_disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
         raise EngineBusy(f"the process engine's disk: {error}") from error
 
 
-def _stop_signal(name: str) -> signals.Signals:
+def _parse_signal(name: str) -> signals.Signals:
     try:
         if name.isdecimal():
             return signals.Signals(int(name))

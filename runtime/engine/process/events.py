@@ -48,7 +48,7 @@ class EventSubscription(AsyncIterator[EngineEvent]):
         """Publish an event when this task exits, or now if it has exited already."""
         fd = shim.open()
         if fd is None:
-            self._publish_end(engine_id)
+            self._publish_exit_event(engine_id)
         else:
             self._tasks[fd] = engine_id
             self._epoll.register(fd, select.EPOLLIN)
@@ -65,7 +65,7 @@ class EventSubscription(AsyncIterator[EngineEvent]):
                     engine_id = self._tasks.pop(fd)
                     self._epoll.unregister(fd)
                     os.close(fd)
-                    self._publish_end(engine_id)
+                    self._publish_exit_event(engine_id)
         return self._waiting.popleft()
 
     def close(self) -> None:
@@ -75,7 +75,7 @@ class EventSubscription(AsyncIterator[EngineEvent]):
             os.close(fd)
         self._tasks.clear()
 
-    def _publish_end(self, engine_id: str) -> None:
+    def _publish_exit_event(self, engine_id: str) -> None:
         state = self._ended(engine_id)
         if state is None or state.status == "running":
             return

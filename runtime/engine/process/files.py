@@ -38,7 +38,7 @@ async def open_tar_stream(run: TaskRun, root: Path, path: str) -> AsyncIterator[
         argv = ["tar", "-C", str(place.parent), "-cf", "-", "--", place.name]
     async with _tar(run, argv) as tar:
         await tar.send_eof()
-        yield _Output(tar, path)
+        yield _TarOutput(tar, path)
 
 
 async def unpack(run: TaskRun, root: Path, path: str, pieces: AsyncIterator[bytes]) -> None:
@@ -50,7 +50,7 @@ async def unpack(run: TaskRun, root: Path, path: str, pieces: AsyncIterator[byte
         async for piece in pieces:
             await tar.send(piece)
         await tar.send_eof()
-        async for _ in _Output(tar, path):
+        async for _ in _TarOutput(tar, path):
             continue
 
 
@@ -68,7 +68,7 @@ async def _tar(run: TaskRun, argv: list[str]) -> AsyncIterator[ProcessExec]:
             await process.aclose()
 
 
-class _Output(AsyncIterator[bytes]):
+class _TarOutput(AsyncIterator[bytes]):
     """An iterator over the stdout of `tar`. Raises InvalidSpec at the end if `tar` failed."""
 
     def __init__(self, tar: ProcessExec, path: str) -> None:

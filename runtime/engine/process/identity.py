@@ -57,7 +57,7 @@ class ProcessIdentity(Struct, frozen=True):
         return None
 
 
-async def wait_ended(process: ProcessIdentity) -> None:
+async def wait_for_exit(process: ProcessIdentity) -> None:
     """Return when the process has exited."""
     fd = process.open()
     if fd is None:

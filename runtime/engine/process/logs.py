@@ -14,7 +14,7 @@ import anyio
 import anyio.to_thread
 
 from runtime.container_access import LogLine, LogLines
-from runtime.engine.log_notices import missing_time
+from runtime.engine.log_notices import make_rotated_away_notice
 
 _BATCH_BYTES = 256 * 1024
 _FOLLOW_INTERVAL_S = 0.1
@@ -53,12 +53,12 @@ class LogReader:
     def read(self) -> LogLines:
         """Return the next lines, up to about 256 KiB, or an empty list if there are no more yet."""
         while True:
-            if not (numbers := self._numbers()):
+            if not (numbers := self._list_file_numbers()):
                 return []
             if self._number not in numbers:
                 # The reader was slow, and its current file was deleted by rotation, with the unread rest.
                 self._missed = self._last_s is not None
-                self._move(next((number for number in numbers if number > self._number), numbers[-1]))
+                self._switch_to_file(next((number for number in numbers if number > self._number), numbers[-1]))
             try:
                 with (self._folder / f"{self._number:08}.log").open("rb") as file:
                     file.seek(self._offset)
@@ -66,29 +66,29 @@ class LogReader:
             except FileNotFoundError:
                 continue  # deleted by rotation since it was listed
             if data:
-                if lines := self._records(data):
+                if lines := self._parse_records(data):
                     return lines
                 continue  # the line is longer than the data read so far
             # The shim begins a new file only after it has finished the previous one. If a newer file was listed before
             # the read, this one is complete.
             if self._number == numbers[-1]:
                 return []
-            self._move(min(number for number in numbers if number > self._number))
+            self._switch_to_file(min(number for number in numbers if number > self._number))
 
-    def _numbers(self) -> list[int]:
+    def _list_file_numbers(self) -> list[int]:
         return sorted(int(path.stem) for path in self._folder.glob("*.log"))
 
-    def _move(self, number: int) -> None:
+    def _switch_to_file(self, number: int) -> None:
         self._number, self._offset, self._rest = number, 0, b""
 
-    def _records(self, data: bytes) -> LogLines:
+    def _parse_records(self, data: bytes) -> LogLines:
         self._offset += len(data)
         *records, self._rest = (self._rest + data).split(b"\n")
         lines = [line for record in records if (line := parse_record(record)) is not None]
         if not lines:
             return []
         if self._missed and self._last_s is not None:
-            lines.insert(0, missing_time(lines[0].timestamp_s - self._last_s, lines[0].timestamp_s))
+            lines.insert(0, make_rotated_away_notice(lines[0].timestamp_s - self._last_s, lines[0].timestamp_s))
             self._missed = False
         self._last_s = lines[-1].timestamp_s
         return lines
@@ -125,7 +125,7 @@ class LogIterator(AsyncIterator[LogLines]):
                 raise StopAsyncIteration
             # Check this before reading. If the task has exited, the read then includes all of its output.
             more_may_come = self._follow and self._running()
-            if await anyio.to_thread.run_sync(self._fill):
+            if await anyio.to_thread.run_sync(self._fill_buffer):
                 continue
             if not more_may_come:
                 raise StopAsyncIteration
@@ -133,7 +133,7 @@ class LogIterator(AsyncIterator[LogLines]):
         ready, self._ready = self._ready, []
         return ready
 
-    def _fill(self) -> bool:
+    def _fill_buffer(self) -> bool:
         """Read more lines into the buffer. Returns False if there were no new lines."""
         if self._tail is None:
             lines = self._reader.read()

@@ -62,10 +62,10 @@ def write_json(path: str, document: Mapping[str, Any]) -> None:
     os.replace(path + ".new", path)
 
 
-def descendants(pid: int) -> list[int]:
+def list_descendants(pid: int) -> list[int]:
     """Return the pids of all running descendants of `pid`."""
     if not os.path.exists(f"/proc/{pid}/task/{pid}/children"):
-        return descendants_by_parents(pid)
+        return scan_for_descendants(pid)
     below: list[int] = []
     unseen = [pid]
     while unseen:
@@ -91,8 +91,8 @@ def children_of(pid: int) -> list[int]:
     return children
 
 
-def descendants_by_parents(pid: int) -> list[int]:
-    """Like `descendants`, but by scanning all processes, for kernels without CONFIG_PROC_CHILDREN."""
+def scan_for_descendants(pid: int) -> list[int]:
+    """Like `list_descendants`, but by scanning all processes, for kernels without CONFIG_PROC_CHILDREN."""
     children: dict[int, list[int]] = {}
     for name in filter(str.isdecimal, os.listdir("/proc")):
         try:
@@ -174,7 +174,7 @@ class Log:
                 os.unlink(os.path.join(self.folder, f"{number:08}.log"))
 
 
-class Output:
+class OutputPipe:
     """Splits the data of one of the task's output pipes into lines, and logs them."""
 
     def __init__(self, fd: int, tag: bytes, log: Log) -> None:
@@ -282,7 +282,7 @@ def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int
     return pid, out_read, err_read
 
 
-def supervise(run: Mapping[str, Any], pid: int, outputs: Sequence[Output], wake_fd: int) -> tuple[int, str]:
+def supervise(run: Mapping[str, Any], pid: int, outputs: Sequence[OutputPipe], wake_fd: int) -> tuple[int, str]:
     """Log the output and check the limits until the task exits.
 
     Returns its wait status, and the limit for which it was killed: "memory", "pids" or "".
@@ -313,7 +313,7 @@ def supervise(run: Mapping[str, Any], pid: int, outputs: Sequence[Output], wake_
         began_s = time.monotonic()
         if not is_limited or began_s < next_check_s:
             continue
-        tree = descendants(os.getpid())
+        tree = list_descendants(os.getpid())
         if not killed and memory_limit and exceeds_memory_limit(tree, memory_limit):
             killed = "memory"
         elif not killed and pids_limit and len(tree) > pids_limit:
@@ -334,7 +334,7 @@ def kill_all(pids: Iterable[int]) -> None:
 
 def kill_leftovers() -> None:
     """Kill the processes that the task left behind. As in a container, none outlives the main process."""
-    while tree := descendants(os.getpid()):
+    while tree := list_descendants(os.getpid()):
         kill_all(tree)
         try:
             os.waitpid(-1, 0)
@@ -342,7 +342,7 @@ def kill_leftovers() -> None:
             return
 
 
-def drain(outputs: Sequence[Output]) -> None:
+def drain_output(outputs: Sequence[OutputPipe]) -> None:
     """Log the rest of the output. Stop after `DRAIN_S`, in case a process outside the task holds a pipe open."""
     poll = select.poll()
     open_outputs = {output.fd: output for output in outputs}
@@ -370,7 +370,7 @@ def detach(ready_fd: int) -> None:
     os.set_inheritable(ready_fd, False)
 
 
-def wake(number: int, frame: FrameType | None) -> None:
+def noop_signal_handler(number: int, frame: FrameType | None) -> None:
     """A no-op signal handler. Python writes a signal to the wake-up pipe only if the signal has a handler."""
 
 
@@ -386,7 +386,7 @@ def shim(folder: str, ready_fd: int) -> None:
     libc = ctypes.CDLL(None)
     libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     wake_read, wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    signal.signal(signal.SIGCHLD, wake)
+    signal.signal(signal.SIGCHLD, noop_signal_handler)
     signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
     log = Log(os.path.join(folder, "log"), run["log_max_bytes"], run["log_max_files"])
     started_at_s, kills_before = time.time(), oom_kills(run.get("oom_events", ""))
@@ -395,11 +395,11 @@ def shim(folder: str, ready_fd: int) -> None:
     write_json(os.path.join(folder, "shim.json"), started)
     os.close(ready_fd)
 
-    outputs = [Output(out_read, b"o", log), Output(err_read, b"e", log)]
+    outputs = [OutputPipe(out_read, b"o", log), OutputPipe(err_read, b"e", log)]
     status, killed = supervise(run, pid, outputs, wake_read)
     finished_at_s = time.time()
     kill_leftovers()
-    drain(outputs)
+    drain_output(outputs)
     code = os.waitstatus_to_exitcode(status)
     end = {
         "exit_code": code if code >= 0 else 128 - code,

@@ -9,12 +9,12 @@ import structlog
 from msgspec import Struct
 
 from runtime.engine.cgroups import CONTROLLERS, Cgroups
-from runtime.engine.reserve import GROUP, CgroupPlacement, Limits, Reserve
+from runtime.engine.reserve import GROUP, CgroupPlacement, CombinedLimits, Reserve
 
 log = structlog.get_logger()
 
 
-class TaskGroup(Struct, frozen=True):
+class TaskCgroupFiles(Struct, frozen=True):
     """The control files of one task's cgroup.
 
     Attributes:
@@ -26,7 +26,7 @@ class TaskGroup(Struct, frozen=True):
     oom_events: str = ""
 
 
-def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> CgroupPlacement:
+def detect_cgroup_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> CgroupPlacement:
     """Determine whether tasks may be moved out of the daemon's own cgroup.
 
     They may not if that cgroup or an ancestor has a limit: tasks must not escape the limits that an operator has set
@@ -34,14 +34,14 @@ def read_placement(cgroups: Cgroups, daemon_pid: int | str = "self") -> CgroupPl
     """
     for controller in CONTROLLERS:
         with suppress(OSError):
-            own = PurePath(cgroups.read_group(controller, daemon_pid))
+            own = PurePath(cgroups.read_process_cgroup(controller, daemon_pid))
             for group in (own, *own.parents):
                 if group.name and cgroups.read_limit(controller, str(group)) is not None:
                     return CgroupPlacement(obstacle=f"tasks stay in the daemon's cgroup, since /{group} has a limit")
     return CgroupPlacement()
 
 
-class TaskGroups:
+class TaskCgroups:
     """Manages a cgroup for each task, under the shared parent cgroup.
 
     No cgroups are created if `reserve` is None or cannot be enforced.
@@ -49,15 +49,15 @@ class TaskGroups:
 
     def __init__(self, reserve: Reserve | None) -> None:
         self._reserve = reserve
-        self._placement = CgroupPlacement() if reserve is None else read_placement(reserve.cgroups)
+        self._placement = CgroupPlacement() if reserve is None else detect_cgroup_placement(reserve.cgroups)
 
-    async def ensure_limits(self) -> Limits:
-        return Limits() if self._reserve is None else await self._reserve.ensure(self._placement)
+    async def ensure_limits(self) -> CombinedLimits:
+        return CombinedLimits() if self._reserve is None else await self._reserve.ensure(self._placement)
 
-    def create(self, engine_id: str, limits: Limits, *, has_pids_limit: bool) -> TaskGroup:
+    def create(self, engine_id: str, limits: CombinedLimits, *, has_pids_limit: bool) -> TaskCgroupFiles:
         """Create a task's cgroup. Errors are logged, not raised."""
         if self._reserve is None or not limits.amounts:
-            return TaskGroup()
+            return TaskCgroupFiles()
         cgroups, group = self._reserve.cgroups, f"{GROUP}/{engine_id}"
         try:
             for controller in limits.amounts:
@@ -66,10 +66,10 @@ class TaskGroups:
                 cgroups.write_limit("pids", group, limits.pids_per_container)
         except OSError as error:
             log.warning("reserve_not_kept", engine_id=engine_id, reason=str(error))
-            return TaskGroup()
+            return TaskCgroupFiles()
         entrances = {str(cgroups.folder(controller, group) / "cgroup.procs") for controller in limits.amounts}
         events = cgroups.folder("memory", group) / ("memory.events" if cgroups.is_unified else "memory.oom_control")
-        return TaskGroup(tuple(sorted(entrances)), str(events) if "memory" in limits.amounts else "")
+        return TaskCgroupFiles(tuple(sorted(entrances)), str(events) if "memory" in limits.amounts else "")
 
     def forget(self, engine_id: str) -> None:
         """Remove the cgroup of a task that has exited."""

@@ -107,9 +107,9 @@ class Volumes:
             target = inside(root, mount.target)
             _remove_links_before(target, root, linked)
             if not linked.isdisjoint(target.parents):
-                if self._is_shown(mount, target):
+                if self._is_exposed_by_outer_mount(mount, target):
                     continue
-                _refuse_hiding(mount, target)
+                _refuse_covering_data(mount, target)
             if mount.kind == "volume":
                 volume = self.create(mount.source, {}, "local", now_s)
                 source = Path(volume.path)
@@ -140,7 +140,7 @@ class Volumes:
             linked.add(target)
         return paths
 
-    def _is_shown(self, mount: Mount, target: Path) -> bool:
+    def _is_exposed_by_outer_mount(self, mount: Mount, target: Path) -> bool:
         """Return whether an enclosing mount already exposes the source of `mount` at `target`."""
         if mount.kind == "tmpfs" or target.is_symlink() or not target.exists():
             return False
@@ -164,7 +164,7 @@ class Volumes:
         )
 
 
-def _refuse_hiding(mount: Mount, target: Path) -> None:
+def _refuse_covering_data(mount: Mount, target: Path) -> None:
     """Raise InvalidSpec if `target`, which is inside another mount, has files that `mount` would delete.
 
     Links, empty files and empty directories have no data. A directory with the mode `_TMPFS_MODE` is the tmpfs of an

@@ -13,7 +13,7 @@ import socket
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
-class Whoami(BaseHTTPRequestHandler):
+class WhoamiHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
@@ -55,14 +55,14 @@ class Server(ThreadingHTTPServer):
         self.server_address = self.socket.getsockname()
 
 
-class Server6(Server):
+class Ipv6Server(Server):
     address_family = socket.AF_INET6
 
 
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda number, frame: os._exit(0))
     address = os.environ.get("HIVEMIND_ADDRESS", "127.0.0.1")
-    server = (Server6 if ":" in address else Server)((address, int(os.environ.get("PORT", "0"))), Whoami)
+    server = (Ipv6Server if ":" in address else Server)((address, int(os.environ.get("PORT", "0"))), WhoamiHandler)
     print(f"listening on {address} port {server.server_address[1]}", flush=True)
     server.serve_forever()
 

@@ -22,7 +22,7 @@ def in_overlay(state: State, address: str) -> bool:
     return network.in_ranges((*overlay.ranges, *overlay.ranges6), address)
 
 
-def is_resolver(state: State, address: str) -> bool:
+def is_resolver_address(state: State, address: str) -> bool:
     """Return whether this is the address of any node's DNS resolver."""
     return any(node.subnet and gateway(node.subnet) == address for node in state.nodes.values())
 
@@ -31,12 +31,12 @@ def network_of(state: State) -> Network:
     return Network() if state.cluster is None else state.cluster.network
 
 
-def task_at(state: State, address: str) -> Task | None:
+def find_task_by_address(state: State, address: str) -> Task | None:
     """Return the task that has this overlay address, or None."""
-    return next((task for task in list_nearby_tasks(state, address) if address in task.addresses), None)
+    return next((task for task in list_tasks_in_same_subnet(state, address) if address in task.addresses), None)
 
 
-def list_nearby_tasks(state: State, address: str) -> Iterator[Task]:
+def list_tasks_in_same_subnet(state: State, address: str) -> Iterator[Task]:
     """Yield the tasks of the node whose subnet contains this address."""
     parsed = ipaddress.ip_address(address)
     for node in state.nodes.values():

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from runtime.network.dns.ttl import aged, ttls
+from runtime.network.dns.ttl import lower_ttls, ttls
 
 MAX_CLUSTER_ANSWERS = 8192
 MAX_FORWARDED_ANSWERS = 4096
@@ -38,7 +38,7 @@ def question_key(query: bytes) -> bytes:
     return query[2 : options + _OPT_BYTES] if query[options : options + 3] == _OPT else query[2:]
 
 
-class ClusterResponses:
+class ClusterResponseCache:
     """The cache of answers for cluster names. Entries never expire: the server clears them when the state changes."""
 
     def __init__(self) -> None:
@@ -71,7 +71,7 @@ class _ForwardedResponse(Struct, frozen=True):
     expires_at_s: float
 
 
-class ForwardedResponses:
+class ForwardedResponseCache:
     """The cache of upstream answers. Each expires with its shortest TTL, and is returned with its remaining TTLs."""
 
     def __init__(self) -> None:
@@ -85,7 +85,7 @@ class ForwardedResponses:
         if now_s >= answer.expires_at_s:
             del self._answers[key]
             return None
-        return aged(answer.wire, answer.ttls, int(now_s - answer.stored_at_s))[2:]
+        return lower_ttls(answer.wire, answer.ttls, int(now_s - answer.stored_at_s))[2:]
 
     def put(self, key: bytes, wire: bytes, now_s: float) -> None:
         """Cache a complete DNS message, unless it is malformed, truncated, or has no TTL above 0."""

@@ -15,7 +15,7 @@ from consensus.model.namespace import DEFAULT
 from consensus.model.task import Task
 from consensus.store import lookups
 from consensus.store.state import State
-from runtime.network.dns.addresses import in_overlay, list_nearby_tasks, task_at
+from runtime.network.dns.addresses import find_task_by_address, in_overlay, list_tasks_in_same_subnet
 from runtime.network.overlay.plan import node_addresses
 
 
@@ -58,7 +58,7 @@ class Client(Struct, frozen=True):
 DEFAULT_CLIENT = Client()
 
 
-class Clients:
+class ClientIdentifier:
     """Identifies DNS clients. An instance is valid until the cluster's apps or services change.
 
     Attributes:
@@ -67,7 +67,7 @@ class Clients:
 
     def __init__(self, state: State) -> None:
         is_restricted = "internal" in state.list_terms(lookups.APPS_BY_TRAIT)
-        is_restricted |= any(tenant.isolates for tenant in state.tenants.values())
+        is_restricted |= any(tenant.is_network_isolated for tenant in state.tenants.values())
         is_restricted |= bool(state.clones) or state.is_rehearsal
         has_modes = "endpoint modes" in state.list_terms(lookups.APPS_BY_TRAIT)
         has_networks = bool(state.list_terms(lookups.BY_NETWORK["apps"]))
@@ -79,15 +79,17 @@ class Clients:
 
         Returns None for a container that has just started, whose address is not in the cluster state yet.
         """
-        task = task_at(state, address)
+        task = find_task_by_address(state, address)
         if task is None:
             of_nodes = (each for node in state.nodes.values() if node.subnet for each in node_addresses(node.subnet))
             return None if in_overlay(state, address) and address not in of_nodes else DEFAULT_CLIENT
         return self.describe(state, task)
 
-    def list_starting(self, state: State, address: str) -> list[Client]:
+    def list_starting_clients(self, state: State, address: str) -> list[Client]:
         """Return the distinct clients among the starting containers that might own this still unrecorded address."""
-        starting = (self.describe(state, task) for task in list_nearby_tasks(state, address) if task.awaits_address)
+        starting = (
+            self.describe(state, task) for task in list_tasks_in_same_subnet(state, address) if task.awaits_address
+        )
         return list({client.key: client for client in starting}.values())
 
     def describe(self, state: State, task: Task) -> Client:

@@ -21,7 +21,7 @@ from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.hostnames import find_hostname, get_slot_hostname
-from consensus.queries.network.endpoints import has_stable_address, is_named_as_in_docker, list_receivers
+from consensus.queries.network.endpoints import has_stable_address, list_traffic_targets, resolves_before_ready
 from consensus.store.names import find_key
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -62,7 +62,7 @@ class _TaskPorts:
 
     def __iter__(self) -> Iterator[TargetPort]:
         app, service = self._app, self._service
-        for port in self._spec.ports if app is None or service is None else app.ports_in(service, self._spec):
+        for port in self._spec.ports if app is None or service is None else app.list_service_ports(service, self._spec):
             number = self._port_map.get(port.container_port, port.container_port)
             yield TargetPort(port.protocol, number, (port.number_in_service, port.container_port), port.name or "")
 
@@ -127,7 +127,7 @@ def _look_up(state: State, dead: Set[str], name: str, client: Client, *, replica
     for candidate in (name, bare) if bare != name else (name, name + SUFFIX):
         found = _resolve_service(state, dead, candidate, client, replicas=replicas)
         if found is None and (app := _key(state, "apps", candidate, client)) is not None:
-            found = tuple(_serving_targets(state.list_app_tasks(app), state, dead))
+            found = tuple(_make_serving_targets(state.list_app_tasks(app), state, dead))
         if found is None:
             found = _resolve_task(state, dead, candidate, client)
         if found is not None:
@@ -178,7 +178,7 @@ def looks_like_cluster_name(name: str) -> bool:
     return "." not in name or name.endswith(SUFFIX)
 
 
-def reverse_address(name: str) -> str | None:
+def parse_reverse_name(name: str) -> str | None:
     """Parse a reverse lookup name into its IP address, or return None for any other name.
 
     Reverse names are under in-addr.arpa (RFC 1035 §3.5) or ip6.arpa (RFC 3596 §2.5).
@@ -195,7 +195,7 @@ def reverse_address(name: str) -> str | None:
     return None
 
 
-def pointer(state: State, dead: Set[str], address: str) -> str | None:
+def find_ptr_name(state: State, dead: Set[str], address: str) -> str | None:
     """Return the PTR name of the service or task that has this address, or None."""
     service = state.service_by_address.get(address)
     if service is not None:
@@ -204,13 +204,13 @@ def pointer(state: State, dead: Set[str], address: str) -> str | None:
     for node in state.nodes.values():
         subnets = [subnet for subnet in (node.subnet, node.subnet6) if subnet]
         if any(parsed in parsed_subnet(subnet) for subnet in subnets):
-            for target in _serving_targets(state.list_node_tasks(node.id), state, dead):
+            for target in _make_serving_targets(state.list_node_tasks(node.id), state, dead):
                 if address in (target.address, target.address6):
-                    return task_name(target)
+                    return make_task_dns_name(target)
     return None
 
 
-def task_name(target: Target) -> str:
+def make_task_dns_name(target: Target) -> str:
     """Return the DNS name that resolves to this target alone."""
     return f"{target.task_id}{SUFFIX}"
 
@@ -259,16 +259,18 @@ def _resolve_for_own_replica(state: State, dead: Set[str], service: Service, tas
     address, address6 = task.addresses
     if address is None or task.app not in state.apps_by_service.get(service.name, ()):
         return ()
-    if not is_named_as_in_docker(state, state.apps[task.app].spec, service.name):
+    if not resolves_before_ready(state, state.apps[task.app].spec, service.name):
         return ()
-    peers = (each for each in list_receivers(state, service) if (each.app, each.slot) != (task.app, task.slot))
-    return Target(address, address6 or "", is_client=True), *_overlay_targets(_reachable(peers, state, dead), state)
+    peers = (each for each in list_traffic_targets(state, service) if (each.app, each.slot) != (task.app, task.slot))
+    return Target(address, address6 or "", is_client=True), *_make_overlay_targets(
+        _filter_reachable_tasks(peers, state, dead), state
+    )
 
 
 def _resolve_replicas(state: State, dead: Set[str], service: Service) -> tuple[Target, ...]:
     external = tuple(Target(endpoint.ip_address) for endpoint in service.endpoints)
-    tasks = list(_reachable(list_receivers(state, service), state, dead))
-    found = (*_overlay_targets(tasks, state, service.name), *external)
+    tasks = list(_filter_reachable_tasks(list_traffic_targets(state, service), state, dead))
+    found = (*_make_overlay_targets(tasks, state, service.name), *external)
     # The user-space proxy behind the virtual address also reaches tasks outside of the overlay.
     return (Target(service.virtual_ip),) if tasks and not found and service.virtual_ip else found
 
@@ -276,7 +278,7 @@ def _resolve_replicas(state: State, dead: Set[str], service: Service) -> tuple[T
 def _remaps_ports(state: State, service: str) -> bool:
     """Return whether any port of the service maps to a different container port number."""
     apps = (state.apps[app] for app in state.apps_by_service.get(service, ()))
-    ports = (port for app in apps for port in app.ports_in(service, app.spec))
+    ports = (port for app in apps for port in app.list_service_ports(service, app.spec))
     return any(port.service_port != port.container_port for port in ports if port.service_port)
 
 
@@ -288,17 +290,17 @@ def _resolve_task(state: State, dead: Set[str], name: str, client: Client) -> tu
     """
     task = state.tasks.get(name)
     if task is not None and client.may_reach(state, [state.resolve_spec(task)]):
-        return tuple(_serving_targets([task], state, dead))
+        return tuple(_make_serving_targets([task], state, dead))
     head, _, app = name.partition(".")
     while app:
         if (key := _key(state, "services", app, client)) is not None:
             peers = [task for task in state.list_service_tasks(key) if _stable_name(state, task) == head]
             if peers:
-                return tuple(_overlay_targets(_running(peers), state))
+                return tuple(_make_overlay_targets(_running(peers), state))
         if (key := _key(state, "apps", app, client)) is not None:
             tasks = [task for task in state.list_app_tasks(key) if head in (str(task.slot), task.name, task.id)]
             if tasks:
-                return tuple(_serving_targets(tasks, state, dead))
+                return tuple(_make_serving_targets(tasks, state, dead))
         label, _, app = app.partition(".")
         head = f"{head}.{label}"
     return None
@@ -321,7 +323,7 @@ def _resolve_container(state: State, dead: Set[str], name: str, client: Client) 
         task = max(named, key=lambda task: task.serving, default=None)
     if task is None or not client.may_reach(state, [state.resolve_spec(task)]):
         return None
-    return tuple(_serving_targets([task], state, dead))
+    return tuple(_make_serving_targets([task], state, dead))
 
 
 def _has_host_name(state: State, task: Task, name: str) -> bool:
@@ -331,7 +333,7 @@ def _has_host_name(state: State, task: Task, name: str) -> bool:
     return get_slot_hostname(state, task) == name and find_hostname(state, task) is not None
 
 
-def _reachable(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Task]:
+def _filter_reachable_tasks(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Task]:
     """Yield the tasks that have an address and are not on a dead node."""
     for task in tasks:
         if task.status.ip_address is None or task.node_id is None:
@@ -346,12 +348,12 @@ def _running(tasks: Iterable[Task]) -> Iterator[Task]:
             yield task
 
 
-def _serving_targets(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Target]:
+def _make_serving_targets(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Target]:
     """Yield the targets for the tasks that take traffic and are in the overlay network."""
-    return _overlay_targets(_reachable(filter(state.takes_traffic, tasks), state, dead), state)
+    return _make_overlay_targets(_filter_reachable_tasks(filter(state.takes_traffic, tasks), state, dead), state)
 
 
-def _overlay_targets(tasks: Iterable[Task], state: State, service: str | None = None) -> Iterator[Target]:
+def _make_overlay_targets(tasks: Iterable[Task], state: State, service: str | None = None) -> Iterator[Target]:
     """Yield the targets for the running `tasks` in the overlay, with all their ports or just those in `service`.
 
     An address outside of the overlay is valid on the task's own node only, and may belong to another container

@@ -55,40 +55,40 @@ class Answer(Struct, frozen=True):
     variants: tuple[bytes, ...]
 
 
-class Forward(Struct, frozen=True):
+class ForwardUpstream(Struct, frozen=True):
     """A marker result: the query is not for a cluster name, and must be forwarded upstream."""
 
 
-def udp_limit(query: dns.message.Message) -> int:
+def get_max_udp_size(query: dns.message.Message) -> int:
     """Return the size in bytes of the largest answer that the client accepts over UDP."""
     if query.edns < 0:
         return PLAIN_UDP_BYTES
     return max(PLAIN_UDP_BYTES, min(query.payload, EDNS_UDP_BYTES))
 
 
-def respond(
+def answer_query(
     state: State, dead: Set[str], wire: bytes, *, tcp: bool, client: Client = DEFAULT_CLIENT
-) -> Answer | Forward | None:
+) -> Answer | ForwardUpstream | None:
     """Answer the encoded query `wire` from `client`. Returns None for a non-query, which gets no reply."""
     if len(wire) < HEADER_BYTES or wire[2] & 0x80:
         return None
     try:
         query = dns.message.from_wire(wire)
     except dns.exception.DNSException:
-        return _format_error(wire)
+        return _make_formerr_answer(wire)
     if query.opcode() != dns.opcode.QUERY:
         return _error(query, dns.rcode.NOTIMP)
     if len(query.question) != 1:
-        return _format_error(wire)
+        return _make_formerr_answer(wire)
     (question,) = query.question
     if question.rdclass != dns.rdataclass.IN:
         return _error(query, dns.rcode.REFUSED)
     response = dns.message.make_response(query, recursion_available=True)
     response.flags |= dns.flags.AA
-    targets = _add_response(response, state, dead, question.name, question.rdtype, client)
+    targets = _add_records_for_name(response, state, dead, question.name, question.rdtype, client)
     if targets is None:
-        return Forward()
-    found = encoded(response, TCP_BYTES if tcp else udp_limit(query))
+        return ForwardUpstream()
+    found = encode_answer_variants(response, TCP_BYTES if tcp else get_max_udp_size(query))
     return Answer(found.variants[:1]) if targets and targets[0].is_client else found
 
 
@@ -114,7 +114,7 @@ def make_nxdomain_if_cluster_name(wire: bytes) -> bytes | None:
     deployed soon.
     """
     name = dns.message.from_wire(wire).question[0].name
-    return make_nxdomain(wire) if names.looks_like_cluster_name(_text(name)) else None
+    return make_nxdomain(wire) if names.looks_like_cluster_name(_name_to_text(name)) else None
 
 
 def make_nxdomain(wire: bytes) -> bytes:
@@ -135,21 +135,21 @@ def _error(query: dns.message.Message, rcode: dns.rcode.Rcode) -> Answer:
     return Answer((response.to_wire()[2:],))
 
 
-def _format_error(wire: bytes) -> Answer:
+def _make_formerr_answer(wire: bytes) -> Answer:
     """Return a FORMERR answer, built from the query's header because dnspython cannot parse the query."""
     flags = 0x8000 | ((wire[2] & 0x79) << 8) | 0x0080 | int(dns.rcode.FORMERR)
     return Answer((flags.to_bytes(2, "big") + bytes(8),))
 
 
-def _add_response(
+def _add_records_for_name(
     response: dns.message.Message, state: State, dead: Set[str], name: dns.name.Name, rdtype: int, client: Client
 ) -> tuple[Target, ...] | None:
     """Add the records for `name` to `response` and return its targets, or None if it is not a cluster name."""
-    text = _text(name)
-    address = names.reverse_address(text)
+    text = _name_to_text(name)
+    address = names.parse_reverse_name(text)
     if address is not None:
-        return () if _add_pointer(response, state, dead, name, rdtype, address) else None
-    service, protocol, host = _srv_parts(text)
+        return () if _add_ptr_record(response, state, dead, name, rdtype, address) else None
+    service, protocol, host = _split_srv_name(text)
     replicas = bool(service) or rdtype in (dns.rdatatype.SRV, dns.rdatatype.TXT)
     targets = names.targets(state, dead, host, client, replicas=replicas)
     if targets is None:
@@ -158,17 +158,17 @@ def _add_response(
         if rdtype in (dns.rdatatype.SRV, dns.rdatatype.ANY):
             _add_srv(response, name, targets, service, protocol)
     else:
-        _add_host(response, name, targets, rdtype)
+        _add_host_records(response, name, targets, rdtype)
     if not response.answer:
         _add_soa(response, name)
     return targets
 
 
-def _add_pointer(
+def _add_ptr_record(
     response: dns.message.Message, state: State, dead: Set[str], name: dns.name.Name, rdtype: int, address: str
 ) -> bool:
     """Add the PTR record for `address`. Returns False if the address does not belong to the cluster."""
-    pointer = names.pointer(state, dead, address)
+    pointer = names.find_ptr_name(state, dead, address)
     if pointer is None and not in_overlay(state, address):
         return False
     if pointer is None:
@@ -180,11 +180,11 @@ def _add_pointer(
     return True
 
 
-def _text(name: dns.name.Name) -> str:
+def _name_to_text(name: dns.name.Name) -> str:
     return name.to_text(omit_final_dot=True).lower()
 
 
-def _srv_parts(text: str) -> tuple[str, str, str]:
+def _split_srv_name(text: str) -> tuple[str, str, str]:
     """Split `_http._tcp.web.local` into http, tcp and web.local. Returns ("", "", text) for any other name."""
     first, _, rest = text.partition(".")
     second, _, rest = rest.partition(".")
@@ -193,18 +193,20 @@ def _srv_parts(text: str) -> tuple[str, str, str]:
     return "", "", text
 
 
-def _add_host(response: dns.message.Message, name: dns.name.Name, targets: tuple[Target, ...], rdtype: int) -> None:
+def _add_host_records(
+    response: dns.message.Message, name: dns.name.Name, targets: tuple[Target, ...], rdtype: int
+) -> None:
     if rdtype in (dns.rdatatype.A, dns.rdatatype.ANY):
         _add(response.answer, name, "A", [target.address for target in targets])
     if rdtype in (dns.rdatatype.AAAA, dns.rdatatype.ANY):
         _add(response.answer, name, "AAAA", [target.address6 for target in targets if target.address6])
     if rdtype in (dns.rdatatype.TXT, dns.rdatatype.ANY):
-        _add(response.answer, name, "TXT", [_txt(target) for target in targets if target.task_id])
+        _add(response.answer, name, "TXT", [_format_txt_record(target) for target in targets if target.task_id])
     if rdtype == dns.rdatatype.SRV:
         _add_srv(response, name, targets, "", "")
 
 
-def _txt(target: Target) -> str:
+def _format_txt_record(target: Target) -> str:
     ports = ",".join(dict.fromkeys(f"{port.port}/{port.protocol}" for port in islice(target.ports, _MAX_PORTS)))
     if len(ports) > _MAX_TXT_PORTS_BYTES:
         ports = ports[:_MAX_TXT_PORTS_BYTES].rpartition(",")[0] + ",..."
@@ -234,9 +236,11 @@ def _add_srv(
     if matching or service.isdecimal():
         ports = matching
     ports = [each for _, own in groupby(ports, key=lambda each: each[0].task_id) for each in islice(own, _MAX_PORTS)]
-    _add(response.answer, name, "SRV", [f"0 1 {port.port} {names.task_name(target)}." for target, port in ports])
+    _add(
+        response.answer, name, "SRV", [f"0 1 {port.port} {names.make_task_dns_name(target)}." for target, port in ports]
+    )
     for target in dict.fromkeys(target for target, _ in ports):
-        owner = dns.name.from_text(f"{names.task_name(target)}.")
+        owner = dns.name.from_text(f"{names.make_task_dns_name(target)}.")
         _add(response.additional, owner, "A", [target.address])
         _add(response.additional, owner, "AAAA", [target.address6] if target.address6 else [])
 
@@ -255,7 +259,7 @@ def _add_soa(response: dns.message.Message, name: dns.name.Name) -> None:
     _add(response.authority, name, "SOA", [soa])
 
 
-def encoded(response: dns.message.Message, limit: int) -> Answer:
+def encode_answer_variants(response: dns.message.Message, limit: int) -> Answer:
     """Encode a response as variants of at most `limit` bytes, each starting with a different record.
 
     Clients use the first record, so this rotation spreads the load.
@@ -266,20 +270,20 @@ def encoded(response: dns.message.Message, limit: int) -> Answer:
             variants.append(response.to_wire(max_size=limit, want_shuffle=False)[2:])
         except dns.exception.TooBig:
             if not response.additional:
-                return _truncated(response, limit)
+                return _encode_truncated_answer(response, limit)
             # Additional records only save further queries: an answer without them is complete (RFC 2181 §9).
             response.additional = []
-            return encoded(response, limit)
-        response.answer = [_rotated(rrset) for rrset in response.answer]
+            return encode_answer_variants(response, limit)
+        response.answer = [_rotate_records(rrset) for rrset in response.answer]
     return Answer(tuple(variants))
 
 
-def _rotated(rrset: dns.rrset.RRset) -> dns.rrset.RRset:
+def _rotate_records(rrset: dns.rrset.RRset) -> dns.rrset.RRset:
     first, *others = rrset
     return dns.rrset.from_rdata_list(rrset.name, rrset.ttl, [*others, first])
 
 
-def _truncated(response: dns.message.Message, limit: int) -> Answer:
+def _encode_truncated_answer(response: dns.message.Message, limit: int) -> Answer:
     """Encode a truncated answer with as many records as fit in `limit` bytes, a different subset per variant.
 
     Most clients retry over TCP and get all records. Clients without TCP (musl before 1.2.4, busybox) use the truncated

@@ -26,7 +26,7 @@ class ResolvConf(Struct, frozen=True):
     ndots: int = 1
 
 
-def parsed(text: str) -> ResolvConf:
+def parse_resolv_conf(text: str) -> ResolvConf:
     """Parse resolv.conf as C libraries do: invalid lines are ignored, and the last `search` or `domain` wins."""
     servers: list[str] = []
     search: tuple[str, ...] = ()
@@ -60,7 +60,7 @@ def read(is_own: Callable[[str], bool]) -> ResolvConf:
     would loop.
     """
     try:
-        conf = parsed(PATH.read_text(errors="replace"))
+        conf = parse_resolv_conf(PATH.read_text(errors="replace"))
     except OSError:
         return ResolvConf()
     return ResolvConf(tuple(server for server in conf.servers if not is_own(server)), conf.search, conf.ndots)

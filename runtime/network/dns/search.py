@@ -21,7 +21,7 @@ _ADDRESS_TYPES = (dns.rdatatype.A, dns.rdatatype.AAAA)
 """The types that getaddrinfo queries. Other queries, such as for the NS records of `com`, mean the exact name."""
 
 
-def candidates(query: dns.message.Message, conf: ResolvConf) -> list[dns.name.Name]:
+def list_search_names(query: dns.message.Message, conf: ResolvConf) -> list[dns.name.Name]:
     """Return the names to try in order until one exists: the queried name and its search domain expansions."""
     (question,) = query.question
     dots = len(question.name.labels) - 2
@@ -39,14 +39,14 @@ def candidates(query: dns.message.Message, conf: ResolvConf) -> list[dns.name.Na
 
 def with_name(query: bytes, old: dns.name.Name, new: dns.name.Name) -> bytes:
     """Return the encoded query with the name `old` replaced by `new`."""
-    return query[:HEADER_BYTES] + _wire(new) + query[HEADER_BYTES + len(_wire(old)) :]
+    return query[:HEADER_BYTES] + _encode_name(new) + query[HEADER_BYTES + len(_encode_name(old)) :]
 
 
-def _wire(name: dns.name.Name) -> bytes:
+def _encode_name(name: dns.name.Name) -> bytes:
     return b"".join(bytes([len(label)]) + label for label in name.labels)
 
 
-def as_alias(query: dns.message.Message, answer: bytes) -> dns.message.Message:
+def wrap_answer_in_cname(query: dns.message.Message, answer: bytes) -> dns.message.Message:
     """Convert the answer for an expanded name into an answer to the original `query`.
 
     The queried name becomes an alias (CNAME, RFC 1034 §3.6.2) of the expanded name.

@@ -23,13 +23,13 @@ from msgspec import Struct, field
 
 from consensus.store.state import State
 from runtime.network.dns import records
-from runtime.network.dns.addresses import in_overlay, task_at
-from runtime.network.dns.cache import ClusterResponses, ForwardedResponses, question_key
-from runtime.network.dns.clients import DEFAULT_CLIENT, Client, Clients
+from runtime.network.dns.addresses import find_task_by_address, in_overlay
+from runtime.network.dns.cache import ClusterResponseCache, ForwardedResponseCache, question_key
+from runtime.network.dns.clients import DEFAULT_CLIENT, Client, ClientIdentifier
 from runtime.network.dns.framing import receive_message, send_message
-from runtime.network.dns.records import Answer, Forward
+from runtime.network.dns.records import Answer, ForwardUpstream
 from runtime.network.dns.sockets import Address, PendingQueries, ResolverSockets
-from runtime.network.dns.upstream import DENIALS, NoAnswer, NoResolver, Upstream
+from runtime.network.dns.upstream import DENIALS, NoAnswer, NoResolver, UpstreamResolvers
 from runtime.supervision.error_boundary import catch_and_report, report_error
 
 PORT = 53
@@ -89,7 +89,7 @@ class DnsCounters(Struct):
     answers: list[int] = field(default_factory=lambda: [0] * 16)
 
 
-class Filter(Protocol):
+class PacketFilter(Protocol):
     """This node's nftables rules. Implemented by `runtime.network.nft.driver.PacketRules`."""
 
     @property
@@ -109,8 +109,8 @@ class StateSource(Protocol):
     @property
     def state(self) -> State: ...
 
-    def on_touch(self, listener: Callable[[Set[str]], None]) -> None: ...
-    def off_touch(self, listener: Callable[[Set[str]], None]) -> None: ...
+    def add_app_change_listener(self, listener: Callable[[Set[str]], None]) -> None: ...
+    def remove_app_change_listener(self, listener: Callable[[Set[str]], None]) -> None: ...
 
 
 class Resolver:
@@ -131,8 +131,8 @@ class Resolver:
         fsm: StateSource,
         *,
         dead: Callable[[], Set[str]],
-        upstream: Upstream,
-        filter_: Filter | None = None,
+        upstream: UpstreamResolvers,
+        filter_: PacketFilter | None = None,
         refuses_unknown: bool = False,
     ) -> None:
         self._fsm = fsm
@@ -140,12 +140,12 @@ class Resolver:
         self._filter = filter_
         self._dead = dead
         self._upstream = upstream
-        self._cluster_answers = ClusterResponses()
-        self._forwarded_answers = ForwardedResponses()
+        self._cluster_answers = ClusterResponseCache()
+        self._forwarded_answers = ForwardedResponseCache()
         self._name_tables: tuple[object, ...] = (None,) * 3
         self._answer_inputs: tuple[object, ...] = (None,) * 6
         self._is_client_allowed: dict[str, bool] = {}
-        self._clients = Clients(fsm.state)
+        self._clients = ClientIdentifier(fsm.state)
         self._known_clients: dict[str, Client] = {}
         self._unfinished: set[trio.CancelScope] = set()
         self._finish_by_s = math.inf
@@ -192,7 +192,7 @@ class Resolver:
                         scope.deadline = self._finish_by_s
 
     @contextmanager
-    def _finishing(self) -> Iterator[None]:
+    def _shield_query(self) -> Iterator[None]:
         """Shield one query's work from the cancellation of `serve`.
 
         Its errors are also kept from affecting other queries.
@@ -212,10 +212,10 @@ class Resolver:
     ) -> None:
         counters = self.counters
         counters.queries += 1
-        if not self._is_allowed(client[0]):
+        if not self._is_client_address_allowed(client[0]):
             counters.refused += 1
             return
-        asking = self._client_at(client[0])
+        asking = self._identify_client(client[0])
         answer = None if asking is None else self._answer(query, asking, tcp=False)
         if isinstance(answer, bytes):
             counters.answers[answer[1] & _RCODE] += 1
@@ -225,13 +225,15 @@ class Resolver:
             if slot is None:
                 counters.unanswered += 1
             else:
-                nursery.start_soon(self._answer_later, datagrams, query, client, asking, partial(pending.remove, slot))
+                nursery.start_soon(
+                    self._answer_pending_datagram, datagrams, query, client, asking, partial(pending.remove, slot)
+                )
 
-    async def _answer_later(
+    async def _answer_pending_datagram(
         self, datagrams: socket.socket, query: bytes, client: Address, asking: Client | None, done: Callable[[], None]
     ) -> None:
-        with self._finishing(), catch_and_report(_QUERY):
-            answer = await self._complete_response(query, client[0], asking, tcp=False)
+        with self._shield_query(), catch_and_report(_QUERY):
+            answer = await self._answer_or_forward(query, client[0], asking, tcp=False)
             if answer is not None:
                 self.counters.answers[answer[1] & _RCODE] += 1
                 _send(datagrams, query[:2] + answer, client)
@@ -243,7 +245,7 @@ class Resolver:
         goes_on = True
         while goes_on:
             goes_on = False
-            with self._finishing(), catch_and_report(_QUERY), suppress(OSError, trio.BrokenResourceError, EOFError):
+            with self._shield_query(), catch_and_report(_QUERY), suppress(OSError, trio.BrokenResourceError, EOFError):
                 goes_on = await self._answer_on_stream(stream)
             if goes_on:
                 # A resolver that stops does not wait for a further query.
@@ -254,7 +256,7 @@ class Resolver:
     async def _answer_on_stream(self, stream: trio.SocketStream) -> bool:
         """Answer the next query on a TCP connection, and return whether the connection stays open."""
         client, query = stream.socket.getpeername()[0], None
-        if not self._is_allowed(client):
+        if not self._is_client_address_allowed(client):
             self.counters.refused += 1
             return False
         with trio.move_on_after(_STREAM_IDLE_S):
@@ -262,7 +264,7 @@ class Resolver:
         if query is None:
             return False
         self.counters.queries += 1
-        answer = await self._complete_response(query, client, self._client_at(client), tcp=True)
+        answer = await self._answer_or_forward(query, client, self._identify_client(client), tcp=True)
         if answer is None:
             return False
         self.counters.answers[answer[1] & _RCODE] += 1
@@ -271,21 +273,21 @@ class Resolver:
 
     # -- answers
 
-    async def _complete_response(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
+    async def _answer_or_forward(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
         """Answer a query without its id, waiting for an unknown client to be identified and forwarding if necessary."""
         if client is None and self._refuses_unknown:
             return records.make_servfail_if_query(query)
         if client is None:
-            client = await self._new_client_at(address)
-            if self._may_be_denied(query, address):
-                client = await self._new_client_at(address, _STARTING_CLIENT_S)
+            client = await self._wait_for_new_client(address)
+            if self._may_be_starting_container(query, address):
+                client = await self._wait_for_new_client(address, _STARTING_CLIENT_S)
         answer = self._answer(query, client, tcp=tcp)
-        if not isinstance(answer, Forward):
+        if not isinstance(answer, ForwardUpstream):
             return answer
         # For a container on an internal network, upstream DNS would be a way to communicate outside the cluster.
         return records.make_nxdomain(query) if client.is_internal else await self._forward(query, client, tcp=tcp)
 
-    def _may_be_denied(self, query: bytes, address: str) -> bool:
+    def _may_be_starting_container(self, query: bytes, address: str) -> bool:
         """Return whether the client is still unknown, but may be a starting container that can see the queried name.
 
         A busy node reports addresses late, and programs exit if their own name or their upstream's name does not
@@ -294,13 +296,13 @@ class Resolver:
         state = self._fsm.state
 
         def is_known(client: Client) -> bool:
-            return isinstance(records.respond(state, self._dead(), query, tcp=True, client=client), Answer)
+            return isinstance(records.answer_query(state, self._dead(), query, tcp=True, client=client), Answer)
 
         return self._clients.at(state, address) is None and any(
-            map(is_known, self._clients.list_starting(state, address))
+            map(is_known, self._clients.list_starting_clients(state, address))
         )
 
-    async def _new_client_at(self, address: str, timeout_s: float = _NEW_CLIENT_S) -> Client:
+    async def _wait_for_new_client(self, address: str, timeout_s: float = _NEW_CLIENT_S) -> Client:
         """Wait until the cluster knows the container at `address`, which it learns soon after the container starts.
 
         Without this wait, names would be looked up in the namespace `default`, and a program might exit on its first
@@ -312,31 +314,31 @@ class Resolver:
         def touch(apps: Set[str]) -> None:
             changed.set()
 
-        self._fsm.on_touch(touch)
+        self._fsm.add_app_change_listener(touch)
         try:
             with trio.move_on_after(timeout_s):
-                while (client := self._client_at(address)) is None:
-                    if self._filter is not None and self._is_held_back(address):
+                while (client := self._identify_client(address)) is None:
+                    if self._filter is not None and self._is_missing_from_nft_rules(address):
                         await self._filter.enforced_changed()
                     else:
                         await changed.wait()
                         changed = trio.Event()
                 return client
         finally:
-            self._fsm.off_touch(touch)
+            self._fsm.remove_app_change_listener(touch)
         return self._clients.at(self._fsm.state, address) or DEFAULT_CLIENT
 
-    def _is_held_back(self, address: str) -> bool:
+    def _is_missing_from_nft_rules(self, address: str) -> bool:
         """Return whether the container at `address` is in the cluster state, but not yet in the nftables rules."""
         enforced = None if self._filter is None else self._filter.enforced
         return (
             enforced is not None
             and enforced.tasks is not self._fsm.state.tasks
-            and task_at(self._fsm.state, address) is not None
-            and task_at(enforced, address) is None
+            and find_task_by_address(self._fsm.state, address) is not None
+            and find_task_by_address(enforced, address) is None
         )
 
-    def _client_at(self, address: str) -> Client | None:
+    def _identify_client(self, address: str) -> Client | None:
         """Identify the client at `address`, or return None while it is unknown.
 
         Call this first for every query, because it also clears stale caches.
@@ -349,13 +351,15 @@ class Resolver:
             if len(self._known_clients) >= _MAX_CACHED_CLIENTS:
                 self._known_clients.clear()
             client = self._clients.at(self._fsm.state, address)
-            if client is None or self._is_held_back(address):
+            if client is None or self._is_missing_from_nft_rules(address):
                 return None
             self._known_clients[address] = client
         return client
 
-    def _answer(self, query: bytes, client: Client, *, tcp: bool) -> bytes | Forward | None:
-        """Return the cached or cluster answer without its id, `Forward` for other names, or None for a non-query."""
+    def _answer(self, query: bytes, client: Client, *, tcp: bool) -> bytes | ForwardUpstream | None:
+        """Return the cached or cluster answer without its id, `ForwardUpstream` for other names, or None for a
+        non-query.
+        """
         prefix = _cache_prefix(client, tcp=tcp)
         key = client.task_id.encode() + b"/" + prefix + question_key(query)
         cached = self._cluster_answers.get(key)
@@ -364,7 +368,7 @@ class Resolver:
         if cached is not None:
             self.counters.hits += 1
             return cached
-        answer = records.respond(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
+        answer = records.answer_query(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
         if not isinstance(answer, Answer):
             return answer
         if answer.variants[0][1] & _RCODE not in _CACHED_CODES:
@@ -380,7 +384,7 @@ class Resolver:
         if any(new is not old for new, old in zip(name_tables, self._name_tables, strict=True)):
             # A name that was forwarded before may now belong to the cluster.
             self._name_tables = name_tables
-            self._clients = Clients(state)
+            self._clients = ClientIdentifier(state)
             self._forwarded_answers.clear()
             self._is_client_allowed.clear()
         inputs = (*name_tables, state.tasks, state.nodes, self._dead())
@@ -407,7 +411,7 @@ class Resolver:
         self._forwarded_answers.put(_cache_prefix(client, tcp=tcp) + query[2:], answer, trio.current_time())
         return answer[2:]
 
-    def _is_allowed(self, client: str) -> bool:
+    def _is_client_address_allowed(self, client: str) -> bool:
         """Return whether a client is in the overlay or on this machine.
 
         Others are refused, to avoid an open resolver.

@@ -18,7 +18,7 @@ from runtime.network.dns.sockets import PendingQueries, ResolverSockets
 from runtime.network.dns.standby_keeper import PreviousStandby, StandbyController
 from runtime.network.overlay.plan import OverlayPlan, gateway
 from runtime.supervision.problems import record_problem
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 from runtime.waiting import wait_first
 
 log = structlog.get_logger()
@@ -28,7 +28,7 @@ _RETURN_S = 15.0
 """How long the standby may keep answering while a restarted daemon finds the leader and reports its node as ready."""
 
 
-class PlanSource(Protocol):
+class OverlayPlanSource(Protocol):
     """Provides this node's current overlay plan, whose gateway is the bridge address.
 
     Implemented by `runtime.network.overlay.driver.Overlay`.
@@ -81,7 +81,7 @@ class NameService:
     def problems(self) -> Sequence[str]:
         return () if self.problem is None else (self.problem,)
 
-    async def run(self, overlay: PlanSource) -> None:
+    async def run(self, overlay: OverlayPlanSource) -> None:
         """Serve DNS until cancelled, moving the resolver whenever the bridge address changes.
 
         After cancellation, the standby keeps answering.
@@ -91,7 +91,7 @@ class NameService:
                 while not self._is_removed:
                     predecessor = await self._standby.connect_to_previous_standby()
                     try:
-                        await self._take_over(overlay, predecessor)
+                        await self._take_over_and_serve(overlay, predecessor)
                     finally:
                         if predecessor is not None:
                             predecessor.close()
@@ -104,7 +104,7 @@ class NameService:
         async with self._running:
             await self._standby.remove()
 
-    async def _take_over(self, overlay: PlanSource, predecessor: PreviousStandby | None) -> None:
+    async def _take_over_and_serve(self, overlay: OverlayPlanSource, predecessor: PreviousStandby | None) -> None:
         """Serve on the bridge address, taking over from the previous standby if there is one.
 
         Returns when the address has changed, or cannot be bound.
@@ -134,16 +134,20 @@ class NameService:
         # replicas.
         with trio.move_on_after(_RETURN_S):
             await self._caught_up()
-            await self._standby.wait_counted_alive()
+            await self._standby.wait_until_node_is_alive()
 
-    async def _serve(self, overlay: PlanSource, sockets: ResolverSockets, predecessor: PreviousStandby | None) -> None:
+    async def _serve(
+        self, overlay: OverlayPlanSource, sockets: ResolverSockets, predecessor: PreviousStandby | None
+    ) -> None:
         address, _ = sockets.address
         self.problem = None
         log.info("dns_serving", address=address)
         with PendingQueries() as pending:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resolver.serve, sockets, pending)
-                nursery.start_soon(keep_running, "standby", partial(self._standby.keep, sockets, pending, predecessor))
+                nursery.start_soon(
+                    run_with_restarts, "standby", partial(self._standby.keep, sockets, pending, predecessor)
+                )
                 while overlay.plan is not None and overlay.plan.gateway == address:
                     await overlay.next_report()
                 nursery.cancel_scope.cancel()

@@ -28,15 +28,15 @@ from msgspec import Struct
 
 from consensus.store.state import State
 from runtime.network.dns import resolv_conf, standby_link
-from runtime.network.dns.addresses import is_resolver
+from runtime.network.dns.addresses import is_resolver_address
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.sockets import PendingQueries, ResolverSockets
 from runtime.network.dns.standby_link import Greeting
 from runtime.network.dns.state_copy import StateCopy
-from runtime.network.dns.upstream import Upstream
+from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.network.overlay.claim import is_held_by_old_daemon
 from runtime.supervision.error_boundary import current_component
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 
 _CHECK_S = 0.5
 """How often an active standby checks whether it is still needed."""
@@ -68,14 +68,14 @@ class _FrozenState:
     def __init__(self, state: State) -> None:
         self.state = state
 
-    def on_touch(self, listener: Callable[[Set[str]], None]) -> None:
+    def add_app_change_listener(self, listener: Callable[[Set[str]], None]) -> None:
         """Do nothing, because the state never changes."""
 
-    def off_touch(self, listener: Callable[[Set[str]], None]) -> None:
+    def remove_app_change_listener(self, listener: Callable[[Set[str]], None]) -> None:
         """Do nothing, because no listener was registered."""
 
 
-class _Tracebacks:
+class _TracebackPrinter:
     """The `FailureSink` of the standby. It prints only the first errors, because its log file is in memory."""
 
     def __init__(self) -> None:
@@ -110,17 +110,17 @@ class Standby:
 
     async def run(self) -> None:
         """Run until the standby is no longer needed."""
-        current_component.set(_Tracebacks())
+        current_component.set(_TracebackPrinter())
         with self._life:
             async with trio.open_nursery() as nursery:
-                await self._follow_daemon(nursery)
+                await self._apply_daemon_updates(nursery)
                 if self._copy.commit is None:
                     return
-                await self._answer_without_daemons(self._copy.commit.dead)
-        if self._is_published():
+                await self._answer_while_daemon_is_down(self._copy.commit.dead)
+        if self._owns_control_socket():
             self._path.unlink(missing_ok=True)
 
-    async def _follow_daemon(self, nursery: trio.Nursery) -> None:
+    async def _apply_daemon_updates(self, nursery: trio.Nursery) -> None:
         """Apply the daemon's state updates until the daemon exits."""
         async with standby_link.as_stream(socket.socket(fileno=self._config.link_fd)) as link:
             while (received := await standby_link.receive_command(link)) is not None:
@@ -144,7 +144,7 @@ class Standby:
         new.replace(self._path)
         return listening
 
-    def _is_published(self) -> bool:
+    def _owns_control_socket(self) -> bool:
         try:
             return self._path.stat().st_ino == self._inode
         except FileNotFoundError:
@@ -176,7 +176,7 @@ class Standby:
             self._pausing.discard(link)
             self._link_ended.set()
 
-    async def _answer_without_daemons(self, dead: Set[str]) -> None:
+    async def _answer_while_daemon_is_down(self, dead: Set[str]) -> None:
         with PendingQueries(self._config.pending_fd) as of_daemon:
             unanswered = list(of_daemon.read())
         # Queries are waiting meanwhile, and garbage collection would more than double the decoding time.
@@ -184,7 +184,7 @@ class Standby:
         state = self._copy.decode()
         gc.freeze()
         gc.enable()
-        upstream = Upstream(lambda: resolv_conf.read(lambda address: is_resolver(state, address)))
+        upstream = UpstreamResolvers(lambda: resolv_conf.read(lambda address: is_resolver_address(state, address)))
         resolver = Resolver(_FrozenState(state), dead=lambda: dead, upstream=upstream, refuses_unknown=True)
 
         async def answer() -> None:
@@ -197,18 +197,18 @@ class Standby:
                 await self._link_ended.wait()
             with trio.CancelScope() as self._answering:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(keep_running, "resolver", answer)
-                    while self._is_wanted():  # noqa: ASYNC110 - other processes change the answer
+                    nursery.start_soon(run_with_restarts, "resolver", answer)
+                    while self._should_keep_running():  # noqa: ASYNC110 - other processes change the answer
                         await trio.sleep(_CHECK_S)
                     self._life.cancel()
 
-    def _is_wanted(self) -> bool:
+    def _should_keep_running(self) -> bool:
         """Return whether the standby should keep running.
 
         It must exit once it has been replaced, once the node's data is deleted, or if a daemon of an older version is
         running. Such a daemon needs the DNS port, but cannot ask the standby for it.
         """
-        return self._is_published() and self._identity.exists() and not is_held_by_old_daemon()
+        return self._owns_control_socket() and self._identity.exists() and not is_held_by_old_daemon()
 
 
 def _preload_lazy_imports() -> None:

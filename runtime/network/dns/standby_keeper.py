@@ -80,7 +80,7 @@ class PreviousStandby:
         with trio.move_on_after(_END_TIMEOUT_S):
             with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
                 await standby_link.send_command(self._link, standby_link.END)
-            await _wait_gone(self._process)
+            await _wait_for_exit(self._process)
         await _kill(self._process)
 
     def close(self) -> None:
@@ -88,7 +88,7 @@ class PreviousStandby:
         self.sockets.close()
 
 
-async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> PreviousStandby | None:
+async def connect_to_standby(path: Path, *, kill_hanging: bool = True) -> PreviousStandby | None:
     """Connect to the standby at `path`, or return None if none is running.
 
     With `kill_hanging`, a hung standby is killed, because it holds the DNS port.
@@ -97,7 +97,7 @@ async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Previous
         link.setblocking(False)
         try:
             link.connect(str(path))
-            pid, uid = standby_link.read_peer(link)
+            pid, uid = standby_link.read_peer_credentials(link)
             if uid != os.geteuid() or not pid:
                 return None
             process = psutil.Process(pid)
@@ -114,7 +114,7 @@ async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Previous
 
 async def end_standby(path: Path, *, owner: str | None = None) -> None:
     """Terminate the standby at `path` and remove its files. If `owner` is given, only if it serves that node."""
-    found = await find_predecessor(path, kill_hanging=owner is None)
+    found = await connect_to_standby(path, kill_hanging=owner is None)
     if found is not None:
         try:
             if owner not in (None, found.greeting.owner):
@@ -128,7 +128,7 @@ async def end_standby(path: Path, *, owner: str | None = None) -> None:
         file.unlink(missing_ok=True)
 
 
-def name_owner(cluster_id: str, node_id: str) -> str:
+def format_owner_id(cluster_id: str, node_id: str) -> str:
     """Return the `owner` string that identifies a node's standby."""
     return f"{cluster_id}/{node_id}"
 
@@ -154,7 +154,7 @@ class StandbyController:
     ) -> None:
         self._fsm = fsm
         self._node_id = node_id
-        self._owner = name_owner(cluster_id, node_id)
+        self._owner = format_owner_id(cluster_id, node_id)
         self._dead = dead
         self._identity = identity.absolute()
         self._path = path
@@ -162,7 +162,7 @@ class StandbyController:
 
     async def connect_to_previous_standby(self) -> PreviousStandby | None:
         """Connect to this node's existing standby, if any. A standby of another node or cluster is terminated."""
-        found = await find_predecessor(self._path)
+        found = await connect_to_standby(self._path)
         if found is None or found.greeting.owner == self._owner:
             return found
         try:
@@ -175,10 +175,10 @@ class StandbyController:
         """Wait until this node's Raft replica is as up to date as the previous standby's state."""
         await self._fsm.watch.wait_for(predecessor.greeting.index)
 
-    async def wait_counted_alive(self) -> None:
+    async def wait_until_node_is_alive(self) -> None:
         """Wait until the cluster no longer considers this node lost."""
         index = self._fsm.watch.index
-        while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.holds_tasks:
+        while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.has_live_tasks:
             index = await self._fsm.watch.wait_past(index)
 
     async def keep(
@@ -199,19 +199,19 @@ class StandbyController:
             try:
                 with other_end:
                     await self._start(other_end, sockets, pending)
-                await self._feed(standby_link.as_stream(own_end), predecessor)
+                await self._stream_state_changes(standby_link.as_stream(own_end), predecessor)
             except Exception:
                 # Otherwise the standby would mistake the closed connection for the daemon's exit.
                 with trio.CancelScope(shield=True):
-                    await self._kill_own()
+                    await self._kill_own_standby()
                 raise
 
     async def remove(self) -> None:
         """Terminate all of this node's standbys. Call this after `keep` has been cancelled."""
-        await self._kill_own()
+        await self._kill_own_standby()
         await end_standby(self._path)
 
-    async def _kill_own(self) -> None:
+    async def _kill_own_standby(self) -> None:
         if self._process is not None:
             await _kill(self._process)
 
@@ -242,13 +242,13 @@ class StandbyController:
             try:
                 self._process = psutil.Process(int(started.stdout))
             except psutil.NoSuchProcess as error:
-                raise StandbyError(self._explain_end()) from error
+                raise StandbyError(self._describe_standby_exit()) from error
             try:
                 await trio.to_thread.run_sync(leave_own_container, self._process.pid)
             except OSError as error:
                 log.warning("dns_standby_ends_with_container", reason=str(error))
 
-    async def _feed(self, link: trio.SocketStream, predecessor: PreviousStandby | None) -> None:
+    async def _stream_state_changes(self, link: trio.SocketStream, predecessor: PreviousStandby | None) -> None:
         """Send all DNS-related rows to the standby, and then every change to them."""
         changed: set[RowKey] = set()
         due = trio.Event()
@@ -262,7 +262,7 @@ class StandbyController:
             if changed:
                 due.set()
 
-        self._fsm.on_write(note)
+        self._fsm.add_write_listener(note)
         try:
             await self._send(link, state_copy.list_keys(sent))
             log.info("dns_standby_ready", pid=self._process and self._process.pid)
@@ -275,7 +275,7 @@ class StandbyController:
                     await self._send(link, keys)
                     await trio.sleep(_BATCH_S)
         finally:
-            self._fsm.off_write(note)
+            self._fsm.remove_write_listener(note)
 
     async def _wait_for(self, due: trio.Event, link: trio.SocketStream) -> None:
         """Wait until a change or a liveness check is due, or the standby has exited."""
@@ -301,11 +301,11 @@ class StandbyController:
         except trio.TooSlowError as error:
             raise StandbyError(f"the DNS standby has not responded for {_CONFIRMATION_TIMEOUT_S:g} s") from error
         except trio.BrokenResourceError as error:
-            raise StandbyError(self._explain_end()) from error
+            raise StandbyError(self._describe_standby_exit()) from error
         if not is_confirmed:
-            raise StandbyError(self._explain_end())
+            raise StandbyError(self._describe_standby_exit())
 
-    def _explain_end(self) -> str:
+    def _describe_standby_exit(self) -> str:
         try:
             lines = _log_path(self._path).read_text(errors="replace").splitlines()
         except FileNotFoundError:
@@ -322,10 +322,10 @@ async def _kill(process: psutil.Process) -> None:
     with suppress(psutil.NoSuchProcess):
         process.kill()
     with trio.move_on_after(_END_TIMEOUT_S):
-        await _wait_gone(process)
+        await _wait_for_exit(process)
 
 
-async def _wait_gone(process: psutil.Process) -> None:
+async def _wait_for_exit(process: psutil.Process) -> None:
     with suppress(psutil.NoSuchProcess):
         while process.is_running() and process.status() != psutil.STATUS_ZOMBIE:  # noqa: ASYNC110 - not a child
             await trio.sleep(_POLL_S)

@@ -82,7 +82,7 @@ def as_stream(link: socket.socket) -> trio.SocketStream:
     return trio.SocketStream(trio.socket.from_stdlib_socket(link))
 
 
-def read_peer(link: socket.socket) -> tuple[int, int]:
+def read_peer_credentials(link: socket.socket) -> tuple[int, int]:
     """Return the pid and user id of the process at the other end of a Unix socket."""
     credentials = struct.Struct("3i")
     pid, uid, _ = credentials.unpack(link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, credentials.size))

@@ -25,10 +25,10 @@ def ttls(wire: bytes) -> list[tuple[int, int]]:
         questions, *sections = _COUNTS.unpack_from(wire, 4)
         at = 12
         for _ in range(questions):
-            at = _after_name(wire, at) + 4
+            at = _skip_name(wire, at) + 4
         found = []
         for _ in range(sum(sections)):
-            at = _after_name(wire, at)
+            at = _skip_name(wire, at)
             rdtype, _, seconds, length = _RECORD.unpack_from(wire, at)
             if rdtype != _OPT:
                 found.append((at + 4, seconds))
@@ -40,7 +40,7 @@ def ttls(wire: bytes) -> list[tuple[int, int]]:
     return found
 
 
-def aged(wire: bytes, ttls: Iterable[tuple[int, int]], seconds: int) -> bytes:
+def lower_ttls(wire: bytes, ttls: Iterable[tuple[int, int]], seconds: int) -> bytes:
     """Return the message with each TTL lowered by `seconds`, but not below 0.
 
     The second argument gives the offset and the original value of each TTL.
@@ -51,7 +51,7 @@ def aged(wire: bytes, ttls: Iterable[tuple[int, int]], seconds: int) -> bytes:
     return bytes(result)
 
 
-def _after_name(wire: bytes, at: int) -> int:
+def _skip_name(wire: bytes, at: int) -> int:
     """Return the offset just after the name that begins at `at`."""
     while True:
         length = wire[at]

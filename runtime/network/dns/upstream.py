@@ -51,7 +51,7 @@ class Timeouts(Struct, frozen=True):
     outage_s: float = 0.1
 
 
-class Upstream:
+class UpstreamResolvers:
     """A client for the host's upstream resolvers. `conf` returns the host's current resolver configuration."""
 
     def __init__(self, conf: Callable[[], ResolvConf], *, port: int = _PORT, timeouts: Timeouts | None = None) -> None:
@@ -74,10 +74,10 @@ class Upstream:
         message = dns.message.from_wire(query)
         asked = message.question[0].name
         answers: dict[dns.name.Name, bytes] = {}
-        for name in search.candidates(message, conf):
+        for name in search.list_search_names(message, conf):
             answer = answers[name] = await self._ask(conf.servers, search.with_name(query, asked, name), tcp=tcp)
             if answer[3] & _RCODE == _NOERROR:
-                return answer if name == asked else _as_alias(message, query, answer, tcp=tcp)
+                return answer if name == asked else _encode_cname_answer(message, query, answer, tcp=tcp)
         if all(answer[3] & _RCODE in DENIALS for answer in answers.values()) or len(answers) == 1:
             return answers[asked]
         # The name may exist in a domain that could not be searched. As in glibc, the result is then an error, not
@@ -100,7 +100,7 @@ class Upstream:
 
         async def ask(server: str, ended: trio.Event) -> None:
             try:
-                answer = await (self._by_tcp(server, query) if tcp else self._by_udp(server, query))
+                answer = await (self._query_over_tcp(server, query) if tcp else self._query_over_udp(server, query))
             except (OSError, trio.BrokenResourceError, EOFError):
                 # The server is unreachable or not listening.
                 return
@@ -147,7 +147,7 @@ class Upstream:
         if timeout.cancelled_caught and not self._answered_recently(server):
             self._silent_until_s[server] = trio.current_time() + self._timeouts.silent_s
 
-    async def _by_udp(self, server: str, query: bytes) -> bytes:
+    async def _query_over_udp(self, server: str, query: bytes) -> bytes:
         # Each query has its own socket: a random source port makes forged answers harder (RFC 5452 §9.2).
         family = socket.AF_INET6 if ":" in server else socket.AF_INET
         with trio.socket.socket(family, socket.SOCK_DGRAM) as connected:
@@ -158,7 +158,7 @@ class Upstream:
                 if _is_answer_to(query, answer):
                     return answer
 
-    async def _by_tcp(self, server: str, query: bytes) -> bytes:
+    async def _query_over_tcp(self, server: str, query: bytes) -> bytes:
         async with await trio.open_tcp_stream(server, self._port) as stream:
             await send_message(stream, query)
             answer = await receive_message(stream)
@@ -167,11 +167,13 @@ class Upstream:
         return answer
 
 
-def _as_alias(message: dns.message.Message, query: bytes, answer: bytes, *, tcp: bool) -> bytes:
+def _encode_cname_answer(message: dns.message.Message, query: bytes, answer: bytes, *, tcp: bool) -> bytes:
     """Convert the answer for an expanded name into an answer to `query`. `message` is the same query, parsed."""
-    limit = records.TCP_BYTES if tcp else records.udp_limit(message)
+    limit = records.TCP_BYTES if tcp else records.get_max_udp_size(message)
     try:
-        return query[:2] + records.encoded(search.as_alias(message, answer), limit).variants[0]
+        return (
+            query[:2] + records.encode_answer_variants(search.wrap_answer_in_cname(message, answer), limit).variants[0]
+        )
     except dns.exception.DNSException:
         # The answer cannot be parsed.
         return query[:2] + records.failure(query)
@@ -189,13 +191,13 @@ def _is_conclusive(answer: bytes) -> bool:
 
 def _is_answer_to(query: bytes, answer: bytes) -> bool:
     """Return whether `answer` has the same id as `query` and, ignoring case, the same question."""
-    end = _question_end(query)
+    end = _find_question_end(query)
     if len(answer) < end or answer[:2] != query[:2] or not answer[2] & 0x80:
         return False
     return answer[12:end].lower() == query[12:end].lower()
 
 
-def _question_end(query: bytes) -> int:
+def _find_question_end(query: bytes) -> int:
     at = 12
     while query[at]:
         at += 1 + query[at]

@@ -33,13 +33,13 @@ class AbandonedReplicas:
         self._own = fsm.state.task_ids_by_node.get(node_id)
         self._kept: dict[str, tuple[Task, AppSpec]] = {}
         self._new: list[Task] = []
-        fsm.on_touch(self._follow)
+        fsm.add_app_change_listener(self._follow)
 
     @property
     def apps(self) -> set[str]:
         return {task.app for task, _ in self._kept.values()}
 
-    def take_new(self) -> list[Task]:
+    def take_newly_abandoned(self) -> list[Task]:
         """Return the replicas that were abandoned since the last call. The caller must `release` each."""
         new, self._new = self._new, []
         return new

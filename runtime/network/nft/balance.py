@@ -16,7 +16,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
-from consensus.model.published_port import PublishedPort, number_ranges
+from consensus.model.published_port import PublishedPort, group_into_ranges
 from consensus.model.service import Strategy
 from runtime.network.frontends import PortGroup, SinglePort, first_port, port_address, port_number
 from runtime.network.nft import match
@@ -70,10 +70,12 @@ def kernel_can_balance(route: Route, overlay: LocalOverlay) -> bool:
         return False
     if policy.strategy == Strategy.LEAST_CONNECTIONS or policy.proxy_protocol or policy.sticky_s:
         return False
-    return all(not backend.node_id or is_in(backend.address, overlay.ranges) for backend in route.backends)
+    return all(
+        not backend.node_id or is_address_in_ranges(backend.address, overlay.ranges) for backend in route.backends
+    )
 
 
-def is_in(address: str, ranges: Sequence[str]) -> bool:
+def is_address_in_ranges(address: str, ranges: Sequence[str]) -> bool:
     return any(ipaddress.IPv4Address(address) in ipaddress.IPv4Network(range_) for range_ in ranges)
 
 
@@ -86,7 +88,7 @@ def chain_name(frontend: Frontend) -> str:
     return f"published{at}_{frontend.protocol}_{frontend.host_port}"
 
 
-def map_key(frontend: SinglePort) -> tuple[str | int, ...]:
+def get_verdict_map_key(frontend: SinglePort) -> tuple[str | int, ...]:
     """Return the key of a frontend in its verdict map."""
     if isinstance(frontend, ServiceAddress):
         return frontend.virtual_ip, frontend.protocol, frontend.port
@@ -95,11 +97,11 @@ def map_key(frontend: SinglePort) -> tuple[str | int, ...]:
     return frontend.protocol, frontend.host_port
 
 
-def map_name(frontend: SinglePort) -> str:
+def get_verdict_map_name(frontend: SinglePort) -> str:
     return PORTS if isinstance(frontend, PublishedPort) and not frontend.address else ADDRESSES
 
 
-def is_redirected(frontend: Frontend) -> bool:
+def kernel_can_redirect(frontend: Frontend) -> bool:
     """Return whether the kernel can redirect connections to `frontend`. It cannot for IPv6 or loopback addresses."""
     frontend = first_port(frontend)
     if isinstance(frontend, ServiceAddress) or not frontend.address:
@@ -108,7 +110,7 @@ def is_redirected(frontend: Frontend) -> bool:
     return address.version == 4 and not address.is_loopback
 
 
-def _condition(frontend: Frontend) -> list[Expression]:
+def _make_frontend_conditions(frontend: Frontend) -> list[Expression]:
     """Return the match conditions that a frontend's rule needs in addition to its map key.
 
     A port published on a specific address must check that the address is local, since it may belong to another machine.
@@ -119,25 +121,25 @@ def _condition(frontend: Frontend) -> list[Expression]:
     return [match.TARGET_IS_THIS_NODE, protocol] if at_address else [protocol]
 
 
-def backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
+def make_backend_chain(frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
     """Return the chain that sends each connection to the next backend, or None if there is no backend."""
-    backends = turns(route, overlay)
+    backends = compute_round_robin_cycle(route, overlay)
     if not backends:
         return None
     if isinstance(frontend, PortGroup):
-        return group_chain(frontend, route, backends)
+        return make_port_group_chain(frontend, route, backends)
     targets = {"set": [[i, {"concat": [backend.address, backend.port]}] for i, backend in enumerate(backends)]}
     choice = {"map": {"key": _backend_index_expression(route, len(backends)), "data": targets}}
-    return Chain(((*_condition(frontend), {"dnat": {"family": "ip", "addr": choice}}),))
+    return Chain(((*_make_frontend_conditions(frontend), {"dnat": {"family": "ip", "addr": choice}}),))
 
 
 def address_chain_name(virtual_ip: str) -> str:
     return f"address_{virtual_ip.replace('.', '_')}"
 
 
-def address_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
+def make_all_ports_chain(route: Route, overlay: LocalOverlay) -> Chain | None:
     """Return the chain that sends each connection to the same port of the next backend, or None without backends."""
-    backends = turns(route, overlay)
+    backends = compute_round_robin_cycle(route, overlay)
     if not backends:
         return None
     targets = {"set": [[i, backend.address] for i, backend in enumerate(backends)]}
@@ -153,7 +155,7 @@ def _backend_index_expression(route: Route, count: int, family: Family = IPV4) -
     return {"numgen": {"mode": mode, "mod": count, "offset": 0}}
 
 
-def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], family: Family = IPV4) -> Chain:
+def make_port_group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], family: Family = IPV4) -> Chain:
     """Return a port group's chain, which rewrites the address, and the port only if the container's port differs.
 
     nftables cannot add an offset to a port, so different port numbers need a map. Revisions may have different offsets.
@@ -180,11 +182,11 @@ def group_chain(group: PortGroup, route: Route, backends: Sequence[Backend], fam
         if shift:
             ports = [(number, number + shift) for number in sorted(group.numbers)]
             target["port"] = {"map": {"key": match.PORT, "data": {"set": ports}}}
-        rules.append((*_condition(group), *share, {"dnat": {"family": family.table, **target}}))
+        rules.append((*_make_frontend_conditions(group), *share, {"dnat": {"family": family.table, **target}}))
     return Chain(tuple(rules))
 
 
-def group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, ...]:
+def make_port_group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, ...]:
     """Return the base chain rule that sends connections to the ports `numbers` of `group` to the group's chain."""
     address = port_address(group.first)
     anywhere = [match.TARGET_IS_THIS_NODE, match.unequal(match.TARGET, match.network(_LOOPBACK))]
@@ -197,17 +199,17 @@ def group_rule(group: PortGroup, numbers: Collection[int]) -> tuple[Expression, 
 
 def match_ports(protocol: str, numbers: Collection[int]) -> tuple[Expression, ...]:
     """Return the match conditions for packets of `protocol` to any of the ports `numbers`."""
-    ports = [first if first == last else {"range": [first, last]} for first, last in number_ranges(numbers)]
+    ports = [first if first == last else {"range": [first, last]} for first, last in group_into_ranges(numbers)]
     return match.equal(match.PROTOCOL, protocol), match.equal(match.PORT, {"set": ports})
 
 
-def proxy_chain(frontend: Frontend, overlay: LocalOverlay, port: int) -> Chain:
+def make_proxy_redirect_chain(frontend: Frontend, overlay: LocalOverlay, port: int) -> Chain:
     """Return the chain that redirects connections to the userspace proxy, on `port` of the gateway address."""
     translate: Expression = {"dnat": {"family": "ip", "addr": overlay.gateway, "port": port}}
-    return Chain(((*_condition(frontend), translate),))
+    return Chain(((*_make_frontend_conditions(frontend), translate),))
 
 
-def turns(route: Route, overlay: LocalOverlay) -> list[Backend]:
+def compute_round_robin_cycle(route: Route, overlay: LocalOverlay) -> list[Backend]:
     """Return one cycle of weighted round-robin, in which each backend appears in proportion to its weight."""
     weighted = [(b, w) for b, w in zip(route.backends, route.weights, strict=True) if w > 0]
     if route.policy.prefer_local and any(backend.node_id == overlay.node_id for backend, _ in weighted):
@@ -220,12 +222,12 @@ def turns(route: Route, overlay: LocalOverlay) -> list[Backend]:
     return [weighted[i][0] for _, i in sorted(times)]
 
 
-def hairpins(addresses: Sequence[str]) -> NamedSet:
+def make_hairpin_set(addresses: Sequence[str]) -> NamedSet:
     """Return the set of (source, destination) pairs for hairpin connections, where a container reaches itself."""
     return NamedSet(type=("ipv4_addr", "ipv4_addr"), elements={(address, address): None for address in addresses})
 
 
-def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, ...]] = ()) -> dict[str, Chain]:
+def make_base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, ...]] = ()) -> dict[str, Chain]:
     """Return the chains hooked into the kernel for incoming, locally created and outgoing connections.
 
     All are of type nat, which only the first packet of a connection traverses. Three chains of type filter, with one
@@ -237,14 +239,14 @@ def base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expression, .
     reject: Expression = {"reject": {"type": "icmp", "expr": "port-unreachable"}}
     not_excluded = [match.unequal(match.TARGET, match.network(network)) for network in overlay.excluded]
     balancing = (
-        (match.goto_by(frontend_address, ADDRESSES),),
+        (match.goto_via_verdict_map(frontend_address, ADDRESSES),),
         (
             match.TARGET_IS_THIS_NODE,
             match.unequal(match.TARGET, match.network(_LOOPBACK)),
-            match.goto_by(frontend_port, PORTS),
+            match.goto_via_verdict_map(frontend_port, PORTS),
         ),
         *group_rules,
-        (match.goto_by(match.TARGET, ALL_PORTS),),
+        (match.goto_via_verdict_map(match.TARGET, ALL_PORTS),),
         (match.equal(match.TARGET, match.network(overlay.service_range)), *not_excluded, reject),
     )
     return {

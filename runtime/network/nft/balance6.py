@@ -23,7 +23,7 @@ from runtime.network.routes import Backend, Route
 _LINK_LOCAL = "fe80::/10"
 
 
-class LocalPorts6:
+class Ipv6HostPortRules:
     """Maintains the IPv6 chains for this node's `host`-mode ports.
 
     Attributes:
@@ -53,10 +53,10 @@ class LocalPorts6:
         """
         found: dict[PortGroup, Route] = {}
         for frontend, route in routes.items():
-            if not _has_ipv6(frontend, route) or not balance.kernel_can_balance(route, overlay):
+            if not _is_reachable_over_ipv6(frontend, route) or not balance.kernel_can_balance(route, overlay):
                 continue
             backends = tuple(replace(each, address=_get_address6(state, each)) for each in route.backends)
-            group = _make_group(frontend, taken)
+            group = _make_group_of_free_ports(frontend, taken)
             if group.numbers and backends and all(each.address for each in backends):
                 found[group] = replace(route, backends=backends)
         if (found, ranges) == (self._routes, self._ranges):
@@ -80,7 +80,7 @@ def _get_address6(state: State, backend: Backend) -> str:
     return "" if task is None else task.status.ip6_address or ""
 
 
-def _has_ipv6(frontend: Frontend, route: Route) -> bool:
+def _is_reachable_over_ipv6(frontend: Frontend, route: Route) -> bool:
     """Return whether clients on other machines can reach the port at an IPv6 address that is not link-local."""
     if not (text := port_address(first_port(frontend))):
         return not route.exposure.is_ipv4_only
@@ -88,7 +88,7 @@ def _has_ipv6(frontend: Frontend, route: Route) -> bool:
     return address.version == 6 and not (address.is_loopback or address.is_link_local)
 
 
-def _make_group(frontend: Frontend, taken: Set[PublishedPort]) -> PortGroup:
+def _make_group_of_free_ports(frontend: Frontend, taken: Set[PublishedPort]) -> PortGroup:
     """Return the ports of `frontend` that no other program holds, as a group. A single port becomes a group of one."""
     first = first_port(frontend)
     numbers = frontend.numbers if isinstance(frontend, PortGroup) else frozenset((port_number(first),))
@@ -104,7 +104,9 @@ def _make_chains(routes: Mapping[PortGroup, Route], overlay: LocalOverlay, range
     ]
     for group in sorted(routes, key=balance.chain_name):
         name, route = balance.chain_name(group).replace(":", "_"), routes[group]
-        chains[name] = balance.group_chain(group, route, balance.turns(route, overlay), IPV6)
+        chains[name] = balance.make_port_group_chain(
+            group, route, balance.compute_round_robin_cycle(route, overlay), IPV6
+        )
         address = port_address(group.first)
         at_address = [match.equal(match.target(IPV6), address)] if address else []
         ports = balance.match_ports(group.protocol, group.numbers)

@@ -11,7 +11,15 @@ from pathlib import Path
 import trio
 
 from runtime.network import rtnetlink
-from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
+from runtime.network.netlink_messages import (
+    ACKNOWLEDGE,
+    ERROR,
+    encode_attribute,
+    encode_nested,
+    error_code,
+    message,
+    parse_messages,
+)
 from runtime.network.nft import bridge_probe
 from runtime.network.nft.ruleset import IPV4, IPV6, Family
 
@@ -41,11 +49,11 @@ def enable_hairpin(port: str) -> None:
         index = socket.if_nametoindex(port)
     except OSError:
         return
-    settings = nested(_PORT_SETTINGS, attribute(_HAIRPIN, b"\1"))
+    settings = encode_nested(_PORT_SETTINGS, encode_attribute(_HAIRPIN, b"\1"))
     body = rtnetlink.LINK.pack(rtnetlink.BRIDGE_FAMILY, 0, index, 0, 0) + settings
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, rtnetlink.PROTOCOL) as kernel:
         kernel.send(message(_SET_LINK, body, ACKNOWLEDGE))
-        for kind, answer in messages(kernel.recv(_READ_BYTES)):
+        for kind, answer in parse_messages(kernel.recv(_READ_BYTES)):
             code = error_code(answer) if kind == ERROR else 0
             if code and code not in _NO_BRIDGE_PORT:
                 raise OSError(code, os.strerror(code), port)

@@ -23,8 +23,16 @@ from pathlib import Path
 from typing import TypeVar
 
 from runtime.network import rtnetlink
-from runtime.network.namespaces import in_new_network
-from runtime.network.netlink_messages import ACKNOWLEDGE, ERROR, attribute, error_code, message, messages, nested
+from runtime.network.namespaces import run_in_new_netns
+from runtime.network.netlink_messages import (
+    ACKNOWLEDGE,
+    ERROR,
+    encode_attribute,
+    encode_nested,
+    error_code,
+    message,
+    parse_messages,
+)
 from runtime.network.nft import match
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Command, Family, Hook, Ruleset, remove_table, replace_table
 
@@ -66,7 +74,7 @@ def probe(bridge: str, family: Family = IPV4) -> str | None:
     Otherwise returns why the rules cannot be trusted.
     """
     try:
-        passed = _send_through(bridge, family)
+        passed = _send_test_packets(bridge, family)
     except OSError as error:
         return f"the probe of bridge {bridge} cannot run: {error}"
     if _CONTROL_PORT not in passed:
@@ -80,17 +88,17 @@ def probe(bridge: str, family: Family = IPV4) -> str | None:
     return f"{packets} pass bridge {bridge} unfiltered: the kernel module {MODULE} {cause} (`modprobe {MODULE}`)"
 
 
-def _send_through(bridge: str, family: Family) -> set[int]:
+def _send_test_packets(bridge: str, family: Family) -> set[int]:
     """Send the test packets and return the ports that they reached. Raises OSError."""
     with ExitStack() as cleanup:
         index = socket.if_nametoindex(bridge)
         client, server = _ADDRESSES[family]
         ports = [*_DROPPING, _CONTROL_PORT]
         kinds = [(socket.SOCK_DGRAM, 0), *((socket.SOCK_STREAM, 0) for _ in ports)]
-        sender, *callers = _attach(bridge, client, kinds, cleanup)
+        sender, *callers = _create_probe_namespace(bridge, client, kinds, cleanup)
         # Raw sockets see the first packet of a connection, whatever its port and whether or not it is answered.
         kinds = [(socket.SOCK_RAW, socket.IPPROTO_UDP), (socket.SOCK_RAW, socket.IPPROTO_TCP)]
-        udp, tcp = _attach(bridge, server, kinds, cleanup)
+        udp, tcp = _create_probe_namespace(bridge, server, kinds, cleanup)
         to_server = match.equal(match.target(family), server)
         # Chains of type nat see packets only while connections are tracked, which a rule about their state turns on.
         tracking = (to_server, match.ESTABLISHED, match.DROP)
@@ -153,7 +161,9 @@ def _apply(commands: list[Command]) -> None:
         raise OSError(f"nft: {done.stderr.strip()[:200]}")
 
 
-def _attach(bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup: ExitStack) -> list[socket.socket]:
+def _create_probe_namespace(
+    bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup: ExitStack
+) -> list[socket.socket]:
     """Create a network namespace on `bridge` with `address`, and open a socket in it for each entry of `kinds`.
 
     Each entry is a socket type and a protocol. The namespace is destroyed when its last socket closes.
@@ -162,30 +172,41 @@ def _attach(bridge: str, address: str, kinds: Sequence[tuple[int, int]], cleanup
     name, master = f"hmprobe{secrets.token_hex(4)}", socket.if_nametoindex(bridge)
     outside = cleanup.enter_context(_open_netlink())
     # The bridge adopts the lowest MTU of its ports.
-    mtu = attribute(_MTU, _native(_read_mtu(bridge)))
+    mtu = encode_attribute(_MTU, _encode_native_u32(_read_mtu(bridge)))
     with open("/proc/thread-self/ns/net") as home:
 
         def set_up() -> list[socket.socket]:
             with _open_netlink() as inside:
-                peer = nested(_PEER, _link(name), mtu, attribute(_NAMESPACE, _native(home.fileno())))
-                veth = nested(_LINK_INFO, attribute(_KIND, b"veth"), nested(_DATA, peer))
-                _request(inside, _NEW_LINK, _link("probe", is_up=True) + mtu + veth, _CREATE)
-                cleanup.callback(_request, outside, _DELETE_LINK, _link(name))
+                peer = encode_nested(
+                    _PEER,
+                    _encode_link_header(name),
+                    mtu,
+                    encode_attribute(_NAMESPACE, _encode_native_u32(home.fileno())),
+                )
+                veth = encode_nested(_LINK_INFO, encode_attribute(_KIND, b"veth"), encode_nested(_DATA, peer))
+                _request(inside, _NEW_LINK, _encode_link_header("probe", is_up=True) + mtu + veth, _CREATE)
+                cleanup.callback(_request, outside, _DELETE_LINK, _encode_link_header(name))
                 flags = _WITHOUT_DUPLICATE_CHECK if family == socket.AF_INET6 else 0
                 header = rtnetlink.ADDRESS.pack(family, prefix, flags, 0, socket.if_nametoindex("probe"))
-                _request(inside, _NEW_ADDRESS, header + attribute(_LOCAL, socket.inet_pton(family, address)), _CREATE)
+                _request(
+                    inside, _NEW_ADDRESS, header + encode_attribute(_LOCAL, socket.inet_pton(family, address)), _CREATE
+                )
             return [
                 cleanup.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK, protocol))
                 for kind, protocol in kinds
             ]
 
         # The namespace must outlive the deletion of its link, which `cleanup` does after it has closed the sockets.
-        sockets = in_new_network(partial(_holding, cleanup, set_up))
-    _request(outside, _SET_LINK, _link(name, is_up=True) + attribute(_MASTER, _native(master)))
+        sockets = run_in_new_netns(partial(_run_keeping_netns_open, cleanup, set_up))
+    _request(
+        outside,
+        _SET_LINK,
+        _encode_link_header(name, is_up=True) + encode_attribute(_MASTER, _encode_native_u32(master)),
+    )
     return sockets
 
 
-def _holding(cleanup: ExitStack, work: Callable[[], T]) -> T:
+def _run_keeping_netns_open(cleanup: ExitStack, work: Callable[[], T]) -> T:
     cleanup.enter_context(_open_netlink())
     return work()
 
@@ -196,13 +217,13 @@ def _read_mtu(link: str) -> int:
     return int.from_bytes(answer[16:20], sys.byteorder)
 
 
-def _native(number: int) -> bytes:
+def _encode_native_u32(number: int) -> bytes:
     return number.to_bytes(4, sys.byteorder)
 
 
-def _link(name: str, *, is_up: bool = False) -> bytes:
+def _encode_link_header(name: str, *, is_up: bool = False) -> bytes:
     flags = rtnetlink.LINK_IS_UP if is_up else 0
-    return rtnetlink.LINK.pack(0, 0, 0, flags, flags) + attribute(rtnetlink.LINK_NAME, name.encode() + b"\0")
+    return rtnetlink.LINK.pack(0, 0, 0, flags, flags) + encode_attribute(rtnetlink.LINK_NAME, name.encode() + b"\0")
 
 
 def _open_netlink() -> socket.socket:
@@ -211,6 +232,6 @@ def _open_netlink() -> socket.socket:
 
 def _request(kernel: socket.socket, kind: int, body: bytes, flags: int = 0) -> None:
     kernel.send(message(kind, body, ACKNOWLEDGE | flags))
-    for answer_kind, answer in messages(kernel.recv(8192)):
+    for answer_kind, answer in parse_messages(kernel.recv(8192)):
         if answer_kind == ERROR and (code := error_code(answer)):
             raise OSError(code, os.strerror(code))

@@ -20,14 +20,14 @@ from runtime.network.address_table import SAME_PORT, AddressTable
 from runtime.network.frontends import PortGroup, ServiceAddress
 from runtime.network.nft import balance
 from runtime.network.nft.balance import ADDRESSES, ALL_PORTS, HAIRPINS, PORTS, LocalOverlay
-from runtime.network.nft.balance6 import LocalPorts6
-from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, policy_rules
+from runtime.network.nft.balance6 import Ipv6HostPortRules
+from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, compile_policy_rules
 from runtime.network.nft.isolation import IsolationMembers
 from runtime.network.nft.isolation import Network as CheckedNetwork
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Key, NamedSet, Ruleset
 from runtime.network.nft.udp_backends import Endpoint, UdpBackends
 from runtime.network.overlay.plan import gateway, gateway6, node_addresses
-from runtime.network.overlay.ranges import OwnNetwork, within
+from runtime.network.overlay.ranges import OwnNetwork, list_networks_within
 from runtime.network.route_table import RouteTable
 from runtime.network.routes import Frontend, Route
 
@@ -75,7 +75,7 @@ def local_subnet6(state: State, node_id: str) -> LocalSubnet | None:
     return LocalSubnet(IPV6, own, gateways)
 
 
-def _observe_tasks(state: State, unreported: Mapping[str, TaskReport]) -> dict[str, Task]:
+def _apply_unreported_addresses(state: State, unreported: Mapping[str, TaskReport]) -> dict[str, Task]:
     """Return the tasks whose uncommitted local reports change their addresses, with the reports applied, by id."""
     observed = {}
     for task_id, report in unreported.items():
@@ -120,7 +120,7 @@ class RulesetCompiler:
         self._chain_by_key: dict[str, dict[Key, str]] = {name: {} for name in _MAP_TYPES}
         self._maps: dict[str, NamedSet] = {}
         self._local_addresses: dict[str, frozenset[str]] = {}
-        self._hairpins = balance.hairpins(())
+        self._hairpins = balance.make_hairpin_set(())
         self._policy_rules, self._policy_rules6 = Ruleset(), _NO_IPV6
         self._observed: dict[str, Task] = {}
         self._members = IsolationMembers()
@@ -128,7 +128,7 @@ class RulesetCompiler:
         self._network_rules: dict[Family, Ruleset] = {}
         self._udp_backends = UdpBackends()
         self._local_routes: dict[Frontend, Route] = {}
-        self._local_ports6 = LocalPorts6()
+        self._local_ports6 = Ipv6HostPortRules()
         self.ruleset: Ruleset | None = None
         self.ruleset6 = _NO_IPV6
 
@@ -172,7 +172,7 @@ class RulesetCompiler:
         touched = written = set(state.task_owners if self._overlay is None else touched_apps)
         changed = yield from self._table.update_in_steps(state, touched)
         changed_addresses = yield from self._addresses.update_in_steps(state, touched)
-        excluded = within(own_networks, (*overlay.ranges, overlay.service_range))
+        excluded = list_networks_within(own_networks, (*overlay.ranges, overlay.service_range))
         overlay = replace(overlay, excluded=tuple(network.subnet for network in excluded))
         overlay = replace(overlay, is_bridge_filtered=self.is_bridge_filtered)
         overlay_changed = overlay != self._overlay
@@ -192,19 +192,19 @@ class RulesetCompiler:
         yield from self._update_frontends(changed, overlay)
         for piece in split_work(changed_addresses, weight=20):
             for address in piece:
-                self._update_address(address, overlay)
+                self._update_all_ports_chain(address, overlay)
             yield
         if overlay_changed or group_rules != self._group_rules:
             rules = [self._group_rules[group] for group in sorted(self._group_rules, key=balance.chain_name)]
-            self._base_chains = balance.base_chains(overlay, rules)
+            self._base_chains = balance.make_base_chains(overlay, rules)
         self._update_hairpins(state, overlay, touched)
         self._update_local_ports6(state, overlay, changed)
-        previously_observed, self._observed = self._observed, _observe_tasks(state, unreported or {})
-        self._update_networks(state, overlay, written | state.task_owners if overlay_changed else written)
+        previously_observed, self._observed = self._observed, _apply_unreported_addresses(state, unreported or {})
+        self._update_isolation_rules(state, overlay, written | state.task_owners if overlay_changed else written)
         has_new_rows = any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS)
         if overlay_changed or has_new_rows or previously_observed != self._observed:
             self._update_policies(state, overlay)
-        self.ruleset, self.ruleset6 = self._assemble(), self._assemble6()
+        self.ruleset, self.ruleset6 = self._assemble_ipv4_ruleset(), self._assemble_ipv6_ruleset()
         return self.ruleset
 
     @property
@@ -218,7 +218,7 @@ class RulesetCompiler:
 
     def take_opened_udp(self) -> list[Frontend]:
         """Return the `host`-mode UDP ports that got their first backend since the last call."""
-        return self._udp_backends.take_opened()
+        return self._udp_backends.take_newly_served()
 
     def take_changed_udp6(self) -> dict[Frontend, Set[Endpoint]]:
         """Return the IPv6 UDP ports whose backends have changed since the last call, with their current backends."""
@@ -242,7 +242,7 @@ class RulesetCompiler:
         for exists in (False, True):
             for piece in split_work(frontends, weight=20):
                 for frontend in piece:
-                    if (frontend in routes) is exists and balance.is_redirected(frontend):
+                    if (frontend in routes) is exists and balance.kernel_can_redirect(frontend):
                         self._update_frontend(frontend, overlay)
                         if isinstance(frontend, PortGroup):
                             yield
@@ -253,7 +253,7 @@ class RulesetCompiler:
         if frontend.protocol == "udp":
             self._update_udp_backends(frontend, route, overlay)
         chain_name = balance.chain_name(frontend)
-        chain = None if route is None else self._chain(frontend, route, overlay)
+        chain = None if route is None else self._make_frontend_chain(frontend, route, overlay)
         if chain is None:
             self._frontend_chains.pop(chain_name, None)
         else:
@@ -261,11 +261,13 @@ class RulesetCompiler:
         if isinstance(frontend, PortGroup):
             self._update_group_rule(frontend, has_chain=chain is not None)
         elif chain is None:
-            self._chain_by_key[balance.map_name(frontend)].pop(balance.map_key(frontend), None)
+            self._chain_by_key[balance.get_verdict_map_name(frontend)].pop(balance.get_verdict_map_key(frontend), None)
         else:
-            self._chain_by_key[balance.map_name(frontend)][balance.map_key(frontend)] = chain_name
+            self._chain_by_key[balance.get_verdict_map_name(frontend)][balance.get_verdict_map_key(frontend)] = (
+                chain_name
+            )
 
-    def _update_address(self, address: str, overlay: LocalOverlay) -> None:
+    def _update_all_ports_chain(self, address: str, overlay: LocalOverlay) -> None:
         """Update a virtual address's catch-all chain, which handles the ports that have no chain of their own."""
         route, name = self._addresses.routes.get(address), balance.address_chain_name(address)
         all_udp = ServiceAddress(address, SAME_PORT, "udp")
@@ -273,7 +275,7 @@ class RulesetCompiler:
             self._udp_backends.remove(all_udp)
         else:
             self._udp_backends.set(all_udp, {(backend.address, SAME_PORT) for backend in route.backends})
-        chain = None if route is None else balance.address_chain(route, overlay)
+        chain = None if route is None else balance.make_all_ports_chain(route, overlay)
         if chain is None:
             self._frontend_chains.pop(name, None)
             self._chain_by_key[ALL_PORTS].pop(address, None)
@@ -284,19 +286,19 @@ class RulesetCompiler:
         """Update the rule that matches a port group, leaving out the ports that other programs hold."""
         taken = {port.host_port for port in self._taken if group.port(port.host_port) == port}
         if has_chain and (numbers := group.numbers - taken):
-            self._group_rules[group] = balance.group_rule(group, numbers)
+            self._group_rules[group] = balance.make_port_group_rule(group, numbers)
         else:
             self._group_rules.pop(group, None)
 
-    def _chain(self, frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
+    def _make_frontend_chain(self, frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
         if frontend in self._taken:
             return None
         if balance.kernel_can_balance(route, overlay):
-            return balance.backend_chain(frontend, route, overlay)
+            return balance.make_backend_chain(frontend, route, overlay)
         # Virtual addresses need this rule to reach the proxy. Published ports are open on this node anyway, but a
         # firewall may drop packets to them; redirected to the gateway address they pass (overlay/firewall.py).
         port = self._proxied.get(frontend)
-        return None if port is None else balance.proxy_chain(frontend, overlay, port)
+        return None if port is None else balance.make_proxy_redirect_chain(frontend, overlay, port)
 
     def _update_udp_backends(self, frontend: Frontend, route: Route | None, overlay: LocalOverlay) -> None:
         if route is None:
@@ -321,22 +323,22 @@ class RulesetCompiler:
             if not addresses:
                 self._local_addresses.pop(app, None)
         if has_changed:
-            self._hairpins = balance.hairpins(sorted(frozenset().union(*self._local_addresses.values())))
+            self._hairpins = balance.make_hairpin_set(sorted(frozenset().union(*self._local_addresses.values())))
 
     def _update_policies(self, state: State, overlay: LocalOverlay) -> None:
         policies = [state.network_policies[name].everywhere for name in sorted(state.network_policies)]
         # Without policies no addresses are needed, and collecting them visits all tasks.
         tasks = state if policies else State()
         subnet = LocalSubnet(IPV4, overlay.subnet, overlay.node_addresses)
-        self._policy_rules = policy_rules(policies, ContainerAddresses(tasks, IPV4, self._observed), subnet)
+        self._policy_rules = compile_policy_rules(policies, ContainerAddresses(tasks, IPV4, self._observed), subnet)
         subnet6 = local_subnet6(state, overlay.node_id)
         self._policy_rules6 = (
             _NO_IPV6
             if subnet6 is None
-            else policy_rules(policies, ContainerAddresses(tasks, IPV6, self._observed), subnet6)
+            else compile_policy_rules(policies, ContainerAddresses(tasks, IPV6, self._observed), subnet6)
         )
 
-    def _update_networks(self, state: State, overlay: LocalOverlay, touched: Collection[str]) -> None:
+    def _update_isolation_rules(self, state: State, overlay: LocalOverlay, touched: Collection[str]) -> None:
         cluster, own6 = state.cluster, local_subnet6(state, overlay.node_id)
         checked = [CheckedNetwork(IPV4, overlay.subnet, overlay.node_addresses, overlay.ranges, overlay.service_range)]
         if own6 is not None and cluster is not None:
@@ -346,7 +348,7 @@ class RulesetCompiler:
         self._checked_networks = checked
         self._network_rules = {network.family: self._members.rules(network) for network in checked}
 
-    def _assemble(self) -> Ruleset:
+    def _assemble_ipv4_ruleset(self) -> Ruleset:
         """Assemble the IPv4 ruleset. Unchanged sets and chains keep their identity, which makes comparisons cheap."""
         for name, type_ in _MAP_TYPES.items():
             existing = self._maps.get(name)
@@ -359,7 +361,7 @@ class RulesetCompiler:
             counters=self._policy_rules.counters,
         )
 
-    def _assemble6(self) -> Ruleset:
+    def _assemble_ipv6_ruleset(self) -> Ruleset:
         networks, policies = self._network_rules.get(IPV6, _NO_IPV6), self._policy_rules6
         sets, chains = {**networks.sets, **policies.sets}, {**networks.chains, **policies.chains}
         return Ruleset(sets, {**chains, **self._local_ports6.chains}, policies.counters, IPV6)

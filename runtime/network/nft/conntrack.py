@@ -29,14 +29,14 @@ from runtime.network.netlink_messages import (
     ACKNOWLEDGE,
     ERROR,
     NESTED,
-    attribute,
-    attributes,
+    encode_attribute,
+    encode_nested,
     error_code,
     message,
-    messages,
-    nested,
+    parse_attributes,
+    parse_messages,
 )
-from runtime.network.nft.balance import LocalOverlay, is_in
+from runtime.network.nft.balance import LocalOverlay, is_address_in_ranges
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.udp_backends import Endpoint
 
@@ -58,14 +58,14 @@ _OPEN_STATES = range(_SYN_SENT, 6)
 _CLOSED_STATES = (7, 8)
 """TIME_WAIT and CLOSE, in which a new connection from the same port replaces the entry."""
 _READ_BYTES = 8192
-_UDP = attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
+_UDP = encode_attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
 _MAX_FILTERED_DUMPS = 16
 """The maximum number of filtered dumps. The kernel walks its whole table for each, so beyond this, one dump of all UDP
 entries is faster.
 """
 
 
-def delete_stale(
+def delete_stale_udp_entries(
     frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay, opened: Iterable[Frontend] = ()
 ) -> int:
     """Delete the entries of UDP frontends that point to none of their current backends, and return the count.
@@ -75,18 +75,22 @@ def delete_stale(
 
     Blocks briefly: run it in a thread. Raises NftError.
     """
-    return _delete_all(_FAMILY_HEADER, chain(_stale_entries(frontends, overlay), _untranslated_entries(opened)))
+    return _delete_all(
+        _FAMILY_HEADER, chain(_find_stale_entries(frontends, overlay), _find_entries_without_nat(opened))
+    )
 
 
-def delete_stale6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
-    """Like `delete_stale`, for IPv6 clients of `host`-mode ports. `subnet` is this node's container subnet."""
-    return _delete_all(_FAMILY_HEADER6, _stale_entries6(frontends, ipaddress.IPv6Network(subnet)))
+def delete_stale_udp6_entries(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
+    """Like `delete_stale_udp_entries`, for IPv6 clients of `host`-mode ports. `subnet` is this node's container
+    subnet.
+    """
+    return _delete_all(_FAMILY_HEADER6, _find_stale_entries6(frontends, ipaddress.IPv6Network(subnet)))
 
 
 def _delete_all(header: bytes, tuples: Iterable[bytes], direction: int = _ORIGINAL) -> int:
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER) as kernel:
-            return sum(_delete(kernel, header + attribute(direction | NESTED, each)) for each in list(tuples))
+            return sum(_delete(kernel, header + encode_attribute(direction | NESTED, each)) for each in list(tuples))
     except OSError as error:
         raise NftError(f"stale connection tracking entries cannot be deleted: {error.strerror}") from error
 
@@ -114,7 +118,7 @@ def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpF
     return _list_flows(_FAMILY_HEADER6 if is_ipv6 else _FAMILY_HEADER, b"", mentioning, _OPEN_STATES)
 
 
-def delete_closed(backend: str) -> int:
+def delete_closed_tcp_flows(backend: str) -> int:
     """Delete the entries of closed connections that were forwarded to the address `backend`, and return their number.
 
     When a container stops, Docker lists the entries with its address, and then deletes each by its client and server.
@@ -127,8 +131,8 @@ def delete_closed(backend: str) -> int:
     header, filter_ = _FAMILY_HEADER6, b""
     # The kernel's filter inverts its comparison of IPv6 addresses in some versions.
     if address.version == 4:
-        reply = nested(_REPLY, nested(_ADDRESSES, attribute(_SOURCE, address.packed)))
-        flags = nested(_FILTER, attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE)))
+        reply = encode_nested(_REPLY, encode_nested(_ADDRESSES, encode_attribute(_SOURCE, address.packed)))
+        flags = encode_nested(_FILTER, encode_attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE)))
         header, filter_ = _FAMILY_HEADER, reply + flags
     try:
         flows = _list_flows(header, filter_, [address.packed], _CLOSED_STATES)
@@ -143,8 +147,10 @@ def _list_flows(header: bytes, filter_: bytes, mentioning: Collection[bytes], st
     flows = []
     for body in dump(_NETLINK_NETFILTER, _GET, header + filter_):
         if any(part in body for part in mentioning):
-            entry = _by_type(body[len(header) :])
-            state = _by_type(_by_type(entry.get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")).get(_TCP_STATE)
+            entry = _parse_attributes_by_type(body[len(header) :])
+            state = _parse_attributes_by_type(
+                _parse_attributes_by_type(entry.get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")
+            ).get(_TCP_STATE)
             if state is not None and state[0] in states:
                 original, reply = _source_and_target(entry[_ORIGINAL]), _source_and_target(entry[_REPLY])
                 flows.append(TcpFlow(*original, *reply, is_answered=state[0] != _SYN_SENT))
@@ -159,44 +165,47 @@ def delete_tcp_flows(flows: Collection[TcpFlow]) -> None:
     """
     for header, family in ((_FAMILY_HEADER, socket.AF_INET), (_FAMILY_HEADER6, socket.AF_INET6)):
         of_family = (flow for flow in flows if (":" in flow.client[0]) is (family == socket.AF_INET6))
-        _delete_all(header, (_encode_reply(flow, family) for flow in of_family), _REPLY)
+        _delete_all(header, (_encode_reply_tuple(flow, family) for flow in of_family), _REPLY)
 
 
-def _encode_reply(flow: TcpFlow, family: int) -> bytes:
+def _encode_reply_tuple(flow: TcpFlow, family: int) -> bytes:
     source, target = (_SOURCE, _TARGET) if family == socket.AF_INET else (_SOURCE6, _TARGET6)
-    return nested(
+    return encode_nested(
         _ADDRESSES,
-        attribute(source, socket.inet_pton(family, flow.backend[0])),
-        attribute(target, socket.inet_pton(family, flow.client_at_backend[0])),
-    ) + nested(
+        encode_attribute(source, socket.inet_pton(family, flow.backend[0])),
+        encode_attribute(target, socket.inet_pton(family, flow.client_at_backend[0])),
+    ) + encode_nested(
         _PROTOCOL,
-        attribute(_NUMBER, bytes([socket.IPPROTO_TCP])),
-        attribute(_SOURCE_PORT, flow.backend[1].to_bytes(2)),
-        attribute(_TARGET_PORT, flow.client_at_backend[1].to_bytes(2)),
+        encode_attribute(_NUMBER, bytes([socket.IPPROTO_TCP])),
+        encode_attribute(_SOURCE_PORT, flow.backend[1].to_bytes(2)),
+        encode_attribute(_TARGET_PORT, flow.client_at_backend[1].to_bytes(2)),
     )
 
 
-def original_port(client: Endpoint, proxy: Endpoint) -> int:
+def look_up_original_udp_port(client: Endpoint, proxy: Endpoint) -> int:
     """Return the port that a UDP client sent to before the kernel redirected it to `proxy`. Raises OSError.
 
     UDP sockets have no SO_ORIGINAL_DST. The kernel responds before `send` returns, so this does not block.
     """
-    addresses = attribute(_SOURCE, socket.inet_aton(proxy[0])), attribute(_TARGET, socket.inet_aton(client[0]))
-    ports = attribute(_SOURCE_PORT, proxy[1].to_bytes(2)), attribute(_TARGET_PORT, client[1].to_bytes(2))
-    reply = nested(_REPLY, nested(_ADDRESSES, *addresses), nested(_PROTOCOL, _UDP, *ports))
+    addresses = (
+        encode_attribute(_SOURCE, socket.inet_aton(proxy[0])),
+        encode_attribute(_TARGET, socket.inet_aton(client[0])),
+    )
+    ports = encode_attribute(_SOURCE_PORT, proxy[1].to_bytes(2)), encode_attribute(_TARGET_PORT, client[1].to_bytes(2))
+    reply = encode_nested(_REPLY, encode_nested(_ADDRESSES, *addresses), encode_nested(_PROTOCOL, _UDP, *ports))
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, _NETLINK_NETFILTER) as kernel:
         kernel.send(message(_GET, _FAMILY_HEADER + reply))
-        kind, body = next(messages(kernel.recv(_READ_BYTES)))
+        kind, body = next(parse_messages(kernel.recv(_READ_BYTES)))
     if kind == ERROR:
         raise OSError(error_code(body), os.strerror(error_code(body)))
-    _, target = _source_and_target(_by_type(body[len(_FAMILY_HEADER) :])[_ORIGINAL])
+    _, target = _source_and_target(_parse_attributes_by_type(body[len(_FAMILY_HEADER) :])[_ORIGINAL])
     return target[1]
 
 
-def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> Iterator[bytes]:
+def _find_stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> Iterator[bytes]:
     """Yield the original-direction tuple of each stale entry, in the encoding by which the kernel identifies it."""
-    frontends_at = _map_frontends(frontends)
-    for entry in _list_entries(frontends_at):
+    frontends_at = _index_frontends_by_endpoint(frontends)
+    for entry in _list_udp_entries_for(frontends_at):
         _, target = _source_and_target(entry[_ORIGINAL])
         backend, _ = _source_and_target(entry[_REPLY])
         if backend == target:
@@ -208,33 +217,39 @@ def _stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOv
             found = frontends_at.get((target[0], SAME_PORT), [])
         # The same port may be published by other programs, such as Docker, or belong to a virtual address.
         at_any = frontends_at.get(("", target[1]))
-        if at_any and is_in(backend[0], overlay.ranges) and not is_in(target[0], (overlay.service_range,)):
+        if (
+            at_any
+            and is_address_in_ranges(backend[0], overlay.ranges)
+            and not is_address_in_ranges(target[0], (overlay.service_range,))
+        ):
             found = [*found, *at_any]
-        if found and not any(_leads_to(frontend, frontends[frontend], target[1], backend) for frontend in found):
+        if found and not any(
+            _is_current_backend(frontend, frontends[frontend], target[1], backend) for frontend in found
+        ):
             yield entry[_ORIGINAL]
 
 
-def _untranslated_entries(frontends: Iterable[Frontend]) -> Iterator[bytes]:
+def _find_entries_without_nat(frontends: Iterable[Frontend]) -> Iterator[bytes]:
     """Yield the original-direction tuples of the entries for this machine's `frontends` that no NAT rule changed."""
-    targets = _map_frontends(frontends)
-    for entry in _list_entries(targets):
+    targets = _index_frontends_by_endpoint(frontends)
+    for entry in _list_udp_entries_for(targets):
         client, target = _source_and_target(entry[_ORIGINAL])
         is_asked = target in targets or ("", target[1]) in targets
         if is_asked and _source_and_target(entry[_REPLY]) == (target, client) and _is_own_address(target[0]):
             yield entry[_ORIGINAL]
 
 
-def _stale_entries6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: ipaddress.IPv6Network) -> Iterator[bytes]:
+def _find_stale_entries6(frontends: Mapping[Frontend, Set[Endpoint]], subnet: ipaddress.IPv6Network) -> Iterator[bytes]:
     """Yield the tuples of IPv6 entries that point to a former replica, or to the proxy although a rule now exists."""
-    frontends_at = _map_frontends(frontends)
-    for entry in _udp_entries(None, _FAMILY_HEADER6):
+    frontends_at = _index_frontends_by_endpoint(frontends)
+    for entry in _dump_udp_entries(None, _FAMILY_HEADER6):
         client, target = _source_and_target(entry[_ORIGINAL])
         backend, answered = _source_and_target(entry[_REPLY])
         found = [*frontends_at.get(target, ()), *frontends_at.get(("", target[1]), ())]
         if backend == target:
             is_stale = answered == client and any(frontends[each] for each in found) and _is_own_address(target[0])
         else:
-            is_led = any(_leads_to(each, frontends[each], target[1], backend) for each in found)
+            is_led = any(_is_current_backend(each, frontends[each], target[1], backend) for each in found)
             is_stale = bool(found) and not is_led and ipaddress.IPv6Address(backend[0]) in subnet
         if is_stale:
             yield entry[_ORIGINAL]
@@ -253,7 +268,7 @@ def _is_own_address(address: str) -> bool:
     return True
 
 
-def _map_frontends(frontends: Iterable[Frontend]) -> dict[Endpoint, list[Frontend]]:
+def _index_frontends_by_endpoint(frontends: Iterable[Frontend]) -> dict[Endpoint, list[Frontend]]:
     """Index frontends by address ("" for any) and port.
 
     A port maps to several frontends if it has moved from one frontend to another.
@@ -266,13 +281,13 @@ def _map_frontends(frontends: Iterable[Frontend]) -> dict[Endpoint, list[Fronten
     return frontends_at
 
 
-def _list_entries(targets: Collection[Endpoint]) -> Iterator[dict[int, bytes]]:
+def _list_udp_entries_for(targets: Collection[Endpoint]) -> Iterator[dict[int, bytes]]:
     """Yield the UDP entries for `targets`, and possibly others."""
     filters: Iterable[Endpoint | None] = targets if len(targets) <= _MAX_FILTERED_DUMPS else (None,)
-    return (entry for filter_ in filters for entry in _udp_entries(filter_))
+    return (entry for filter_ in filters for entry in _dump_udp_entries(filter_))
 
 
-def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: Endpoint) -> bool:
+def _is_current_backend(frontend: Frontend, backends: Set[Endpoint], port: int, backend: Endpoint) -> bool:
     """Return whether `backend` is a current backend for `port` of the frontend.
 
     `backends` holds the backends of the frontend's first port, plus the proxy, which uses one port for all.
@@ -281,7 +296,7 @@ def _leads_to(frontend: Frontend, backends: Set[Endpoint], port: int, backend: E
     return backend in backends or (backend[0], backend[1] - offset) in backends
 
 
-def _udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Iterator[dict[int, bytes]]:
+def _dump_udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Iterator[dict[int, bytes]]:
     """Yield the attributes of each UDP entry for `target`, or of all UDP entries if `target` is None.
 
     In `target`, the address "" and the port 0 are wildcards.
@@ -291,22 +306,25 @@ def _udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Ite
     flags, addresses, port = _BY_PROTOCOL, b"", b""
     if target is not None and target[1] != SAME_PORT:
         flags |= _BY_TARGET_PORT
-        port = attribute(_TARGET_PORT, target[1].to_bytes(2))
+        port = encode_attribute(_TARGET_PORT, target[1].to_bytes(2))
     if target is not None and target[0]:
         flags |= _BY_TARGET
-        addresses = nested(_ADDRESSES, attribute(_TARGET, socket.inet_aton(target[0])))
-    original = nested(_ORIGINAL, addresses, nested(_PROTOCOL, _UDP, port))
-    filter_ = nested(_FILTER, attribute(_ORIGINAL_FLAGS, struct.pack("=I", flags)))
+        addresses = encode_nested(_ADDRESSES, encode_attribute(_TARGET, socket.inet_aton(target[0])))
+    original = encode_nested(_ORIGINAL, addresses, encode_nested(_PROTOCOL, _UDP, port))
+    filter_ = encode_nested(_FILTER, encode_attribute(_ORIGINAL_FLAGS, struct.pack("=I", flags)))
     for body in dump(_NETLINK_NETFILTER, _GET, header + original + filter_):
-        entry = _by_type(body[len(_FAMILY_HEADER) :])
-        if _by_type(_by_type(entry[_ORIGINAL])[_PROTOCOL])[_NUMBER][0] == socket.IPPROTO_UDP:
+        entry = _parse_attributes_by_type(body[len(_FAMILY_HEADER) :])
+        if (
+            _parse_attributes_by_type(_parse_attributes_by_type(entry[_ORIGINAL])[_PROTOCOL])[_NUMBER][0]
+            == socket.IPPROTO_UDP
+        ):
             yield entry
 
 
 def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
     """Decode one direction of an entry into its source and destination."""
-    fields = _by_type(encoded)
-    addresses, ports = _by_type(fields[_ADDRESSES]), _by_type(fields[_PROTOCOL])
+    fields = _parse_attributes_by_type(encoded)
+    addresses, ports = _parse_attributes_by_type(fields[_ADDRESSES]), _parse_attributes_by_type(fields[_PROTOCOL])
     if _SOURCE in addresses:
         source, target = socket.inet_ntoa(addresses[_SOURCE]), socket.inet_ntoa(addresses[_TARGET])
     else:
@@ -317,12 +335,12 @@ def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
 def _delete(kernel: socket.socket, request: bytes) -> bool:
     """Delete an entry. Returns False if it has already expired."""
     kernel.send(message(_DELETE, request, ACKNOWLEDGE))
-    code = next((error_code(body) for kind, body in messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
+    code = next((error_code(body) for kind, body in parse_messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
     if code not in (0, errno.ENOENT):
         raise OSError(code, os.strerror(code))
     return code == 0
 
 
-def _by_type(data: bytes) -> dict[int, bytes]:
+def _parse_attributes_by_type(data: bytes) -> dict[int, bytes]:
     """Decode netlink attributes into a dict by type."""
-    return {kind & ~NESTED: value for kind, value in attributes(data)}
+    return {kind & ~NESTED: value for kind, value in parse_attributes(data)}

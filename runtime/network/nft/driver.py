@@ -28,15 +28,15 @@ from runtime.network.nft.abandoned_replicas import AbandonedReplicas
 from runtime.network.nft.bridge_filter import BridgeFilter, BridgeVerifier
 from runtime.network.nft.compiler import RulesetCompiler, local_subnet6
 from runtime.network.nft.errors import NftError
-from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyId
+from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyObjectNames
 from runtime.network.nft.nft import Nft
-from runtime.network.nft.ruleset import IPV6, Command, Ruleset, changes, remove_table, replace_table
+from runtime.network.nft.ruleset import IPV6, Command, Ruleset, diff_rulesets, remove_table, replace_table
 from runtime.network.overlay import netlink_reader
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.ranges import OwnNetwork
 from runtime.network.pacing import run_paced
-from runtime.network.route_table import select_inputs
+from runtime.network.route_table import select_route_input_tables
 from runtime.node.conditions import NodeConditions
 
 log = structlog.get_logger()
@@ -162,14 +162,14 @@ class PacketRules:
     async def delete_closed_connections(self, task_id: str) -> None:
         """Delete the conntrack entries of a replica's closed connections.
 
-        Call this after draining the replica and before stopping it; `conntrack.delete_closed` explains why.
+        Call this after draining the replica and before stopping it; `conntrack.delete_closed_tcp_flows` explains why.
         """
         task = self._fsm.state.tasks.get(task_id)
         if task is None or self._in_kernel is None:
             return
         try:
             for address in filter(None, task.addresses):
-                await trio.to_thread.run_sync(conntrack.delete_closed, address, limiter=self._deleting)
+                await trio.to_thread.run_sync(conntrack.delete_closed_tcp_flows, address, limiter=self._deleting)
         except NftError as error:
             log.warning("closed_connections_not_deleted", task=task_id, reason=str(error))
 
@@ -195,22 +195,22 @@ class PacketRules:
         self._scope = trio.CancelScope()
         self._compiler = RulesetCompiler(self._node_id, publishes_ipv6=self._mesh.has_ipv6)
         self._in_kernel = self._in_kernel6 = None
-        self._fsm.on_touch(self._touch)
+        self._fsm.add_app_change_listener(self._touch)
         self._touched_apps |= set(self._fsm.state.apps)
         backoff = Backoff(first_s=self._config.retry_first_s, last_s=self._config.retry_last_s)
         try:
             with self._scope:
-                await self._adopt()
+                await self._wait_before_replacing_old_rules()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(traffic_log.follow, LOG_GROUP)
-                    nursery.start_soon(self._follow_state, select_inputs(self._fsm.state))
-                    nursery.start_soon(self._follow_mesh, self._mesh.proxied_changed)
-                    nursery.start_soon(self._follow_mesh, self._mesh.taken_changed)
+                    nursery.start_soon(self._wake_on_state_change, select_route_input_tables(self._fsm.state))
+                    nursery.start_soon(self._wake_on_mesh_change, self._mesh.proxied_changed)
+                    nursery.start_soon(self._wake_on_mesh_change, self._mesh.taken_changed)
                     await self._reconcile_forever(backoff, nursery)
         finally:
-            self._fsm.off_touch(self._touch)
+            self._fsm.remove_app_change_listener(self._touch)
 
-    async def _adopt(self) -> None:
+    async def _wait_before_replacing_old_rules(self) -> None:
         """If an earlier daemon left rules, keep them until the local Raft replica has caught up, or until a timeout.
 
         Rules built from an outdated state would close published ports.
@@ -234,8 +234,8 @@ class PacketRules:
                 if is_awaited:
                     await self._check_tables()
                 await self._read_own_networks()
-                for task in self._forgotten.take_new():
-                    nursery.start_soon(self._drain, task)
+                for task in self._forgotten.take_newly_abandoned():
+                    nursery.start_soon(self._drain_abandoned_replica, task)
                 await self._reconcile()
             except NftError as error:
                 self._in_kernel = self._in_kernel6 = None
@@ -279,9 +279,9 @@ class PacketRules:
             return
         fronts = sorted(map(str, islice({*frontends, *opened, *of_ipv6}, _MAX_LOGGED_FRONTENDS)))
         try:
-            deleted = await trio.to_thread.run_sync(conntrack.delete_stale, frontends, overlay, opened)
+            deleted = await trio.to_thread.run_sync(conntrack.delete_stale_udp_entries, frontends, overlay, opened)
             if of_ipv6 and (own6 := local_subnet6(self._fsm.state, self._node_id)) is not None:
-                deleted += await trio.to_thread.run_sync(conntrack.delete_stale6, of_ipv6, own6.subnet)
+                deleted += await trio.to_thread.run_sync(conntrack.delete_stale_udp6_entries, of_ipv6, own6.subnet)
         except NftError as error:
             log.warning("datagrams_not_moved", fronts=fronts, reason=str(error))
             return
@@ -314,13 +314,13 @@ class PacketRules:
     def _touch(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
 
-    async def _follow_state(self, inputs: Mapping[str, object]) -> None:
+    async def _wake_on_state_change(self, inputs: Mapping[str, object]) -> None:
         while True:
             await self._fsm.wait_for_change(**inputs)
-            inputs = select_inputs(self._fsm.state)
+            inputs = select_route_input_tables(self._fsm.state)
             self._changed.set()
 
-    async def _follow_mesh(self, changed: Callable[[], Awaitable[None]]) -> None:
+    async def _wake_on_mesh_change(self, changed: Callable[[], Awaitable[None]]) -> None:
         while True:
             await changed()
             self._changed.set()
@@ -344,14 +344,14 @@ class PacketRules:
         else:
             self._in_kernel = self._in_kernel6 = None
 
-    def _list_loaded(self) -> list[Ruleset]:
+    def _list_loaded_rulesets(self) -> list[Ruleset]:
         return [ruleset for ruleset in (self._in_kernel, self._in_kernel6) if ruleset is not None]
 
     async def _has_all_rules(self) -> bool:
         actual, rules = await self._nft.chains(), await self._nft.count_rules()
         expected = {
             (ruleset.family.table, name): len(chain.rules)
-            for ruleset in self._list_loaded()
+            for ruleset in self._list_loaded_rulesets()
             for name, chain in ruleset.chains.items()
         }
         # `nft flush table` leaves the chains, without their rules.
@@ -361,7 +361,7 @@ class PacketRules:
         return False
 
     async def _has_all_elements(self) -> bool:
-        for ruleset in self._list_loaded():
+        for ruleset in self._list_loaded_rulesets():
             expected = {name: len(each.elements) for name, each in ruleset.sets.items() if each.elements}
             actual = await self._nft.count_elements(ruleset.family, expected.keys())
             # The kernel stores a range as up to two elements.
@@ -376,7 +376,7 @@ class PacketRules:
             if ruleset is not None and ruleset.counters:
                 packets.update(await self._nft.counters(ruleset.family))
         by_counter = {
-            PolicyId(name).counter(verdict): (name, verdict)
+            PolicyObjectNames(name).counter(verdict): (name, verdict)
             for name in self._fsm.state.network_policies
             for verdict in VERDICTS
         }
@@ -407,7 +407,7 @@ class PacketRules:
         before, before6 = self._in_kernel, self._in_kernel6
 
         def compare() -> list[Command]:
-            return [*_commands(before, wanted), *(_commands(before6, wanted6) if wanted6 else ())]
+            return [*_plan_nft_commands(before, wanted), *(_plan_nft_commands(before6, wanted6) if wanted6 else ())]
 
         is_large = max(len(wanted.chains), 0 if before is None else len(before.chains)) > _MAX_INLINE_CHAINS
         commands = await trio.to_thread.run_sync(compare) if is_large else compare()
@@ -416,7 +416,7 @@ class PacketRules:
             self._in_kernel, self._in_kernel6 = wanted, wanted6
         self._set_enforced(state)
 
-    async def _drain(self, task: Task) -> None:
+    async def _drain_abandoned_replica(self, task: Task) -> None:
         """Keep the rules of a replica that the cluster has deleted, until the proxy no longer sends it requests."""
         try:
             with trio.move_on_after(self._config.longest_drain_s):
@@ -438,5 +438,5 @@ class PacketRules:
             self._conditions.set(ConditionKind.NO_ISOLATION, f"containers are not isolated: {problem}")
 
 
-def _commands(in_kernel: Ruleset | None, wanted: Ruleset) -> list[Command]:
-    return replace_table(wanted) if in_kernel is None else changes(in_kernel, wanted)
+def _plan_nft_commands(in_kernel: Ruleset | None, wanted: Ruleset) -> list[Command]:
+    return replace_table(wanted) if in_kernel is None else diff_rulesets(in_kernel, wanted)

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from runtime.network.netlink_messages import ACKNOWLEDGE, AttributeTooLong, attribute, message, nested
+from runtime.network.netlink_messages import ACKNOWLEDGE, AttributeTooLong, encode_attribute, encode_nested, message
 from runtime.network.nft.ruleset import Command, Expression
 
 _SUBSYSTEM = 10
@@ -50,7 +50,7 @@ class _Unsupported(Exception):
     """This module cannot encode the command."""
 
 
-def transaction(commands: Sequence[Command]) -> bytes | None:
+def encode_transaction(commands: Sequence[Command]) -> bytes | None:
     """Encode all commands as one netlink batch, in which the kernel acknowledges the last change.
 
     Returns None if there are no commands, the batch is too large, or a command is not supported.
@@ -60,7 +60,7 @@ def transaction(commands: Sequence[Command]) -> bytes | None:
     size = 0
     try:
         for command in commands:
-            for change in _messages(command, map_ids):
+            for change in _encode_command(command, map_ids):
                 changes.append(change)
                 size += len(change[2])
                 if size > _MAX_BYTES:
@@ -81,7 +81,7 @@ def encode_batch(changes: Sequence[Change]) -> bytes:
     """Encode one or more changes as a transaction, in which the kernel acknowledges the last change."""
     *first, (last_kind, last_flags, last_body) = changes
     last = last_kind, last_flags | ACKNOWLEDGE, last_body
-    framed = [(_BATCH_BEGIN, 0, _batch_head()), *first, last, (_BATCH_END, 0, _batch_head())]
+    framed = [(_BATCH_BEGIN, 0, _encode_batch_header()), *first, last, (_BATCH_END, 0, _encode_batch_header())]
     return b"".join(message(kind, body, flags, number) for number, (kind, flags, body) in enumerate(framed, start=1))
 
 
@@ -91,18 +91,18 @@ def request(kind: int, family: int = _ANY_FAMILY, *attributes: bytes) -> tuple[i
 
 
 def text(kind: int, value: str) -> bytes:
-    return attribute(kind, value.encode() + b"\0")
+    return encode_attribute(kind, value.encode() + b"\0")
 
 
 def number(kind: int, value: int) -> bytes:
-    return attribute(kind, struct.pack("!I", value & 0xFFFFFFFF))
+    return encode_attribute(kind, struct.pack("!I", value & 0xFFFFFFFF))
 
 
-def _batch_head() -> bytes:
+def _encode_batch_header() -> bytes:
     return _FAMILY_HEADER.pack(_ANY_FAMILY, 0, _SUBSYSTEM)
 
 
-def _messages(command: Command, map_ids: Iterator[int]) -> Iterator[Change]:
+def _encode_command(command: Command, map_ids: Iterator[int]) -> Iterator[Change]:
     ((verb, described),) = command.items()
     ((kind, fields),) = described.items()
     family, table = FAMILIES[fields["family"]], text(1, fields["table"])
@@ -114,10 +114,10 @@ def _messages(command: Command, map_ids: Iterator[int]) -> Iterator[Change]:
         case "flush", "chain":
             yield encode_change(_DELETE_RULE, 0, family, table, text(2, fields["name"]))
         case "add", "rule":
-            yield from _rule(family, table, fields["chain"], fields["expr"], map_ids)
+            yield from _encode_dnat_rule(family, table, fields["chain"], fields["expr"], map_ids)
         case (("add" | "delete"), "element"):
             kind_and_flags = (_NEW_ELEMENTS, _CREATE) if verb == "add" else (_DELETE_ELEMENTS, 0)
-            elements = _list(3, (_element(element) for element in fields["elem"]))
+            elements = _encode_nested_list(3, (_encode_set_element(element) for element in fields["elem"]))
             yield encode_change(*kind_and_flags, family, table, text(2, fields["name"]), elements)
         case _:
             raise _Unsupported
@@ -128,46 +128,48 @@ def encode_change(kind: int, flags: int, family: int, *attributes: bytes) -> Cha
     return kind, flags, body
 
 
-def _list(kind: int, items: Iterable[bytes]) -> bytes:
+def _encode_nested_list(kind: int, items: Iterable[bytes]) -> bytes:
     """Wrap `items` in a nested attribute. Raises `_Unsupported` as soon as they exceed the transaction size limit."""
     joined = bytearray()
     for item in items:
         joined += item
         if len(joined) > _MAX_BYTES:
             raise _Unsupported
-    return nested(kind, bytes(joined))
+    return encode_nested(kind, bytes(joined))
 
 
-def _element(element: Any) -> bytes:
+def _encode_set_element(element: Any) -> bytes:
     """Encode a set element (a key), or a verdict map element (a key and its target chain)."""
     if isinstance(element, list):
         key, verdict = element
         code = number(1, _GOTO), text(2, verdict["goto"]["target"])
-        return nested(1, nested(1, attribute(1, _key(key))), nested(2, nested(2, *code)))
-    return nested(1, nested(1, attribute(1, _key(element))))
+        return encode_nested(
+            1, encode_nested(1, encode_attribute(1, _encode_set_key(key))), encode_nested(2, encode_nested(2, *code))
+        )
+    return encode_nested(1, encode_nested(1, encode_attribute(1, _encode_set_key(element))))
 
 
-def _key(key: Any) -> bytes:
+def _encode_set_key(key: Any) -> bytes:
     if isinstance(key, str):
-        return _value(key)
-    return b"".join(_padded(_value(part)) for part in key["concat"])
+        return _encode_value(key)
+    return b"".join(_pad_to_word(_encode_value(part)) for part in key["concat"])
 
 
-def _value(part: str | int) -> bytes:
+def _encode_value(part: str | int) -> bytes:
     """Encode an address, the name of a protocol, or a port."""
     if isinstance(part, int):
         return struct.pack("!H", part)
     return bytes([_PROTOCOLS[part]]) if part in _PROTOCOLS else ipaddress.ip_address(part).packed
 
 
-def _padded(value: bytes) -> bytes:
+def _pad_to_word(value: bytes) -> bytes:
     return value + bytes(-len(value) % 4)
 
 
 # -- rules
 
 
-def _rule(
+def _encode_dnat_rule(
     family: int, table: bytes, chain: str, expressions: Sequence[Expression], map_ids: Iterator[int]
 ) -> Iterator[Change]:
     """Encode the rule of a frontend's chain, which matches the protocol and replaces the destination.
@@ -178,54 +180,59 @@ def _rule(
     for expression in expressions:
         ((name, fields),) = expression.items()
         if name == "match":
-            encoded += _protocol_match(fields)
+            encoded += _encode_protocol_match(fields)
         elif name == "dnat" and fields["family"] == "ip" and family == FAMILIES["ip"]:
             address = fields["addr"]
             if isinstance(address, str):
-                encoded += _fixed_target(address, fields["port"])
+                encoded += _encode_fixed_dnat(address, fields["port"])
                 continue
             if "port" in fields:
                 raise _Unsupported
             map_id, targets = next(map_ids), address["map"]["data"]["set"]
             has_ports = not any(isinstance(target, str) for _, target in targets)
-            yield from _target_map(family, table, map_id, targets, has_ports=has_ports)
-            encoded += _mapped_target(address["map"]["key"], map_id, has_ports=has_ports)
+            yield from _encode_backend_map(family, table, map_id, targets, has_ports=has_ports)
+            encoded += _encode_mapped_dnat(address["map"]["key"], map_id, has_ports=has_ports)
         else:
             raise _Unsupported
-    rule = nested(4, *encoded)
+    rule = encode_nested(4, *encoded)
     yield encode_change(_NEW_RULE, _CREATE | _APPEND, family, table, text(2, chain), rule)
 
 
 def encode_expression(name: str, *fields: bytes) -> bytes:
-    return nested(1, text(1, name), nested(2, *fields))
+    return encode_nested(1, text(1, name), encode_nested(2, *fields))
 
 
-def _protocol_match(fields: Mapping[str, Any]) -> list[bytes]:
+def _encode_protocol_match(fields: Mapping[str, Any]) -> list[bytes]:
     if fields["op"] != "==" or fields["left"] != {"meta": {"key": "l4proto"}}:
         raise _Unsupported
     protocol = bytes([_PROTOCOLS[fields["right"]]])
     return [
         encode_expression("meta", number(2, _PROTOCOL_OF_PACKET), number(1, _FIRST)),
-        encode_expression("cmp", number(1, _FIRST), number(2, 0), nested(3, attribute(1, protocol))),
+        encode_expression("cmp", number(1, _FIRST), number(2, 0), encode_nested(3, encode_attribute(1, protocol))),
     ]
 
 
-def _immediate(register: int, value: bytes) -> bytes:
-    return encode_expression("immediate", number(1, register), nested(2, attribute(1, value)))
+def _encode_load_immediate(register: int, value: bytes) -> bytes:
+    return encode_expression("immediate", number(1, register), encode_nested(2, encode_attribute(1, value)))
 
 
-def _nat(port_register: int | None, *flags: bytes) -> bytes:
+def _encode_dnat(port_register: int | None, *flags: bytes) -> bytes:
     """Encode a DNAT to the address in the first register, and to the port in `port_register` if given."""
     port = () if port_register is None else (number(5, port_register),)
     return encode_expression("nat", number(1, _TARGET), number(2, FAMILIES["ip"]), number(3, _FIRST), *port, *flags)
 
 
-def _fixed_target(address: str, port: int) -> list[bytes]:
-    values = _immediate(_FIRST, _value(address)), _immediate(_SECOND, _value(port))
-    return [*values, _nat(_SECOND, number(7, _PORT_GIVEN))]
+def _encode_fixed_dnat(address: str, port: int) -> list[bytes]:
+    values = (
+        _encode_load_immediate(_FIRST, _encode_value(address)),
+        _encode_load_immediate(_SECOND, _encode_value(port)),
+    )
+    return [*values, _encode_dnat(_SECOND, number(7, _PORT_GIVEN))]
 
 
-def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any], *, has_ports: bool) -> Iterator[Change]:
+def _encode_backend_map(
+    family: int, table: bytes, map_id: int, targets: Sequence[Any], *, has_ports: bool
+) -> Iterator[Change]:
     name = text(2, _MAP)
     yield encode_change(
         _NEW_SET,
@@ -239,25 +246,25 @@ def _target_map(family: int, table: bytes, map_id: int, targets: Sequence[Any], 
         number(6, _ADDRESS_AND_PORT if has_ports else _ADDRESS),
         number(7, 8 if has_ports else _ADDRESS_BYTES),
         number(10, map_id),
-        nested(9, number(1, len(targets))),
-        attribute(13, _HOST_ORDER),
+        encode_nested(9, number(1, len(targets))),
+        encode_attribute(13, _HOST_ORDER),
     )
-    elements = _list(3, (_target(turn, target) for turn, target in targets))
+    elements = _encode_nested_list(3, (_encode_backend_map_entry(turn, target) for turn, target in targets))
     yield encode_change(_NEW_ELEMENTS, _CREATE, family, table, name, number(4, map_id), elements)
 
 
-def _target(turn: int, target: Any) -> bytes:
-    key = nested(1, attribute(1, struct.pack("=I", turn)))
-    return nested(1, key, nested(2, attribute(1, _key(target))))
+def _encode_backend_map_entry(turn: int, target: Any) -> bytes:
+    key = encode_nested(1, encode_attribute(1, struct.pack("=I", turn)))
+    return encode_nested(1, key, encode_nested(2, encode_attribute(1, _encode_set_key(target))))
 
 
-def _mapped_target(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
+def _encode_mapped_dnat(key: Expression, map_id: int, *, has_ports: bool) -> list[bytes]:
     """Encode a DNAT to the backend that `key`, the round-robin counter or hash, selects from the backend map."""
     lookup = text(1, _MAP), number(4, map_id), number(2, _FIRST), number(3, _FIRST)
     return [
         *_encode_backend_index(key),
         encode_expression("lookup", *lookup),
-        _nat(_SECOND_WORD if has_ports else None),
+        _encode_dnat(_SECOND_WORD if has_ports else None),
     ]
 
 

@@ -16,7 +16,7 @@ from consensus.model.network_policy import Direction, NetworkPolicy, Peer, PortR
 from consensus.model.task import Task
 from consensus.store.state import State
 from runtime.network.nft import literals, match
-from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, set_of
+from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook, NamedSet, Ruleset, make_address_set
 from runtime.supervision.error_boundary import catch_and_report
 
 LOG_GROUP = 4483
@@ -51,7 +51,7 @@ class ContainerAddresses:
             self._tasks.setdefault(spec, task)
             self._addresses.setdefault(spec, []).extend(() if address is None else (address,))
 
-    def has_any(self, selector: Selector) -> bool:
+    def has_matching_container(self, selector: Selector) -> bool:
         """Return whether the selector matches any container that is running or about to start."""
         return any(self._state.selects(selector, task) for task in self._tasks.values())
 
@@ -68,7 +68,7 @@ class ContainerAddresses:
         return sorted({address for addresses in self._addresses.values() for address in addresses})
 
 
-class PolicyId(Struct, frozen=True):
+class PolicyObjectNames(Struct, frozen=True):
     """Derives kernel-safe names for a policy's nftables objects, which allow neither dots nor long names."""
 
     policy: str
@@ -92,7 +92,9 @@ class LocalSubnet(Struct, frozen=True):
     node_addresses: frozenset[str]
 
 
-def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresses, local: LocalSubnet) -> Ruleset:
+def compile_policy_rules(
+    policies: Sequence[NetworkPolicy], addresses: ContainerAddresses, local: LocalSubnet
+) -> Ruleset:
     """Return the chains, sets and counters that enforce `policies`; empty if there are no policies.
 
     A policy denies the selected containers' traffic in a direction, except for what any policy's rules allow. So each
@@ -103,7 +105,7 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
     family = local.family
     if not policies:
         return Ruleset(family=family)
-    sets: dict[str, NamedSet] = {_NODES: set_of(sorted(local.node_addresses), family)}
+    sets: dict[str, NamedSet] = {_NODES: make_address_set(sorted(local.node_addresses), family)}
     chains: dict[str, Chain] = {}
     closed: dict[Direction, set[str]] = {"ingress": set(), "egress": set()}
     limited: set[Direction] = set()
@@ -120,28 +122,30 @@ def policy_rules(policies: Sequence[NetworkPolicy], addresses: ContainerAddresse
             selected = addresses.selected_by(policy.selector)
             closed[direction] |= set(selected)
             allows_all = any(not (rule.ports or rule.peers) for rule in policy.rules(direction))
-            if not allows_all and (selected or addresses.has_any(policy.selector)):
+            if not allows_all and (selected or addresses.has_matching_container(policy.selector)):
                 limited.add(direction)
-            name = f"{PolicyId(policy.name).short}_selected"
-            sets[name] = set_of(selected, family)
+            name = f"{PolicyObjectNames(policy.name).short}_selected"
+            sets[name] = make_address_set(selected, family)
             is_selected = match.equal(own, f"@{name}")
             for number, rule in enumerate(policy.rules(direction)):
                 conditions = [is_selected]
                 if rule.peers:
-                    peers = f"{PolicyId(policy.name).short}_{direction}_{number}"
-                    sets[peers] = set_of(_ranges(policy, rule.peers, addresses, family), family, interval=True)
+                    peers = f"{PolicyObjectNames(policy.name).short}_{direction}_{number}"
+                    sets[peers] = make_address_set(
+                        _merge_peer_ranges(policy, rule.peers, addresses, family), family, interval=True
+                    )
                     conditions.append(match.equal(other, f"@{peers}"))
                 for port_conditions in _port_conditions(policy, rule, family):
-                    allowing += _verdict(policy, "allow", [*conditions, *port_conditions], match.RETURN)
-            dropping += _verdict(policy, "drop", [is_selected])
+                    allowing += _make_verdict_rules(policy, "allow", [*conditions, *port_conditions], match.RETURN)
+            dropping += _make_verdict_rules(policy, "drop", [is_selected])
         chains[direction] = Chain((*allowing, *dropping, (match.DROP,)))
-        sets[f"closed_{direction}"] = set_of(sorted(closed[direction]), family)
-    sets[_CONTAINERS] = set_of(addresses.all, family)
-    chains["forward"] = _forward(local, limited)
-    return Ruleset(sets, chains, frozenset(_counters(policies)), family)
+        sets[f"closed_{direction}"] = make_address_set(sorted(closed[direction]), family)
+    sets[_CONTAINERS] = make_address_set(addresses.all, family)
+    chains["forward"] = _make_forward_chain(local, limited)
+    return Ruleset(sets, chains, frozenset(_list_counter_names(policies)), family)
 
 
-def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
+def _make_forward_chain(local: LocalSubnet, limited: set[Direction]) -> Chain:
     """Return the forward chain, which sends restricted containers' new connections to the ingress or egress chain.
 
     `limited` holds the directions in which some policy restricts some container.
@@ -152,7 +156,7 @@ def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
         (match.ESTABLISHED, match.ACCEPT),
         *(match.drop_link_local(local.family) if limited else ()),
         (match.equal(source, f"@{_NODES}"), match.ACCEPT),
-        *match.accept_name_queries(local.family, _NODES),
+        *match.accept_dns_queries(local.family, _NODES),
         (match.equal(source, "@closed_egress"), match.jump("egress")),
         (match.equal(target, "@closed_ingress"), match.jump("ingress")),
     ]
@@ -164,11 +168,11 @@ def _forward(local: LocalSubnet, limited: set[Direction]) -> Chain:
     return Chain(tuple(rules), Hook("filter", "forward", _BEFORE_DOCKER))
 
 
-def _verdict(
+def _make_verdict_rules(
     policy: NetworkPolicy, verdict: str, conditions: Sequence[Expression], *statements: Expression
 ) -> list[tuple[Expression, ...]]:
     """Return rules that log (if the policy asks) and count connections matching `conditions`, then run `statements`."""
-    policy_id = PolicyId(policy.name)
+    policy_id = PolicyObjectNames(policy.name)
     rules: list[tuple[Expression, ...]] = []
     if policy.traffic_logging:
         limit: Expression = {"limit": {"rate": _LOGGED_PER_S, "per": "second"}}
@@ -177,8 +181,8 @@ def _verdict(
     return [*rules, (*conditions, {"counter": policy_id.counter(verdict)}, *statements)]
 
 
-def _counters(policies: Iterable[NetworkPolicy]) -> Iterable[str]:
-    return (PolicyId(policy.name).counter(verdict) for policy in policies for verdict in VERDICTS)
+def _list_counter_names(policies: Iterable[NetworkPolicy]) -> Iterable[str]:
+    return (PolicyObjectNames(policy.name).counter(verdict) for policy in policies for verdict in VERDICTS)
 
 
 def _port_conditions(policy: NetworkPolicy, rule: Rule, family: Family) -> list[list[Expression]]:
@@ -198,7 +202,9 @@ def _port_condition(port: PortRange, family: Family) -> list[Expression]:
     return [same_protocol, match.equal(match.PORT, low if low == high else {"range": [low, high]})]
 
 
-def _ranges(policy: NetworkPolicy, peers: Iterable[Peer], addresses: ContainerAddresses, family: Family) -> list[str]:
+def _merge_peer_ranges(
+    policy: NetworkPolicy, peers: Iterable[Peer], addresses: ContainerAddresses, family: Family
+) -> list[str]:
     """Return the address ranges of `peers` in one IP family, merged because interval sets cannot overlap."""
     version = 4 if family is IPV4 else 6
     found: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []

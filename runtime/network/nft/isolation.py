@@ -26,7 +26,18 @@ from consensus.model.node import ConditionKind
 from consensus.model.task import Task
 from consensus.store.state import State
 from runtime.network.nft import literals, match
-from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Hook, Key, NamedSet, Ruleset, set_of
+from runtime.network.nft.ruleset import (
+    IPV4,
+    IPV6,
+    Chain,
+    Expression,
+    Family,
+    Hook,
+    Key,
+    NamedSet,
+    Ruleset,
+    make_address_set,
+)
 from runtime.supervision.error_boundary import UnitErrorBoundary
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
@@ -95,7 +106,7 @@ _CLOSED = Isolation(frozenset(), admits=frozenset(), internal=True, confined=Tru
 """The fail-closed isolation for containers whose networks are unknown because of an error."""
 
 
-def _restricts(state: State, app: App) -> bool:
+def _has_restricted_network(state: State, app: App) -> bool:
     isolation = state.find_isolation(app.spec)
     return isolation is not None and isolation.restricts
 
@@ -125,10 +136,10 @@ class IsolationMembers:
         has_changed = self._update_members(state, {*touched_apps, *observed_apps, *self._apps.failed})
         if has_changed:
             self._starting = {each.starts_on for each in self._all() if each.starts_on and each.isolation.restricts}
-        before, self._surroundings = self._surroundings, self._find_surroundings(state)
+        before, self._surroundings = self._surroundings, self._collect_node_context(state)
         return has_changed or before != self._surroundings
 
-    def _find_surroundings(self, state: State) -> _NodeContext:
+    def _collect_node_context(self, state: State) -> _NodeContext:
         nodes = [node for node in state.nodes.values() if node.filters_packets]
         unfiltered = frozenset(node.id for node in nodes if node.condition(ConditionKind.NO_ISOLATION))
         listed = unfiltered | self._starting
@@ -139,7 +150,7 @@ class IsolationMembers:
             known=frozenset(self._observed.get(task.id, task).addresses for task in tasks),
         )
 
-    def _describe(self, stored: Task, isolation: Isolation) -> _Member:
+    def _make_member(self, stored: Task, isolation: Isolation) -> _Member:
         task = self._observed.get(stored.id, stored)
         return _Member(
             {family: address for family, address in zip((IPV4, IPV6), task.addresses, strict=True) if address},
@@ -149,7 +160,7 @@ class IsolationMembers:
         )
 
     def _update_members(self, state: State, touched_apps: Collection[str]) -> bool:
-        if not self._update(state, touched_apps):
+        if not self._recompute_app_members(state, touched_apps):
             return False
         admitted = {
             group
@@ -160,16 +171,16 @@ class IsolationMembers:
         if not admitted <= self._admitted:
             # Containers without networks may be in these groups, too.
             self._admitted |= admitted
-            self._update(state, state.workloads)
+            self._recompute_app_members(state, state.workloads)
         return True
 
-    def _update(self, state: State, apps: Iterable[str]) -> bool:
+    def _recompute_app_members(self, state: State, apps: Iterable[str]) -> bool:
         has_changed = False
         for app in apps:
             with self._apps.guard(app):
-                members = list(self._members(state, app)) if self._may_matter(state, app) else []
+                members = list(self._list_app_members(state, app)) if self._may_have_members(state, app) else []
             if app in self._apps.failed:
-                members = [self._describe(task, _CLOSED) for task in state.list_app_tasks(app)]
+                members = [self._make_member(task, _CLOSED) for task in state.list_app_tasks(app)]
             if members != self._by_app.get(app, []):
                 has_changed = True
                 self._by_app[app] = members
@@ -177,17 +188,17 @@ class IsolationMembers:
                 self._by_app.pop(app, None)
         return has_changed
 
-    def _may_matter(self, state: State, name: str) -> bool:
+    def _may_have_members(self, state: State, name: str) -> bool:
         """Return whether the isolation rules may cover any of the app's containers, without examining each one."""
         app = state.apps.get(name)
         return (
             bool(self._admitted)
             or name in self._by_app
             or name in state.changing_apps
-            or (name in state.run_ids_by_owner if app is None else _restricts(state, app))
+            or (name in state.run_ids_by_owner if app is None else _has_restricted_network(state, app))
         )
 
-    def _members(self, state: State, app: str) -> Iterator[_Member]:
+    def _list_app_members(self, state: State, app: str) -> Iterator[_Member]:
         isolations: dict[int, Isolation | None] = {}
         for task in state.list_app_tasks(app):
             if task.is_ended_attempt and task.addresses[0] is None:
@@ -197,7 +208,7 @@ class IsolationMembers:
             isolation = isolations[task.revision]
             if isolation is None or not (isolation.restricts or isolation.joins & self._admitted):
                 continue
-            yield self._describe(task, isolation)
+            yield self._make_member(task, isolation)
 
     def _all(self) -> Iterator[_Member]:
         for members in self._by_app.values():
@@ -227,28 +238,34 @@ class IsolationMembers:
             if isolation.admits is not None:
                 targets[address] = chains[isolation.admits]
         sealed = [each.addresses.get(family) for each in members if each.isolation.sealed]
-        checks = {_CHECKS: _checks(network), **({_NODE_CHECKS: _node_checks(network)} if sealed else {})}
+        checks = {
+            _CHECKS: _make_isolation_chain(network),
+            **({_NODE_CHECKS: _make_node_input_chain(network)} if sealed else {}),
+        }
         return Ruleset(
             sets={
                 _MEMBERS: NamedSet(type=(family.address,), elements=targets, verdicts=True),
-                _NODES: set_of(sorted(network.node_addresses), family),
-                _INTERNAL: set_of(internal, family),
-                _CONFINED: set_of(confined, family),
-                _SEALED: set_of(filter(None, sealed), family),
-                **self._list_exceptions(network, members),
-                **{_name("in", frozenset((group,))): set_of(addresses, family) for group, addresses in groups.items()},
+                _NODES: make_address_set(sorted(network.node_addresses), family),
+                _INTERNAL: make_address_set(internal, family),
+                _CONFINED: make_address_set(confined, family),
+                _SEALED: make_address_set(filter(None, sealed), family),
+                **self._make_exception_sets(network, members),
+                **{
+                    _name("in", frozenset((group,))): make_address_set(addresses, family)
+                    for group, addresses in groups.items()
+                },
             },
             chains={**checks, **{name: _admission_chain(admits, family) for admits, name in chains.items()}},
             family=family,
         )
 
-    def _list_exceptions(self, network: Network, members: Collection[_Member]) -> dict[str, NamedSet]:
+    def _make_exception_sets(self, network: Network, members: Collection[_Member]) -> dict[str, NamedSet]:
         """Return the nftables sets for containers that are still starting, and for nodes whose rules do not work."""
         family, around, index = network.family, self._surroundings, int(network.family is not IPV4)
 
         def list_subnets(node_ids: Iterable[str]) -> NamedSet:
             subnets = (around.subnets[node_id][index] for node_id in node_ids if node_id in around.subnets)
-            return set_of((subnet.partition("/")[0] for subnet in subnets if subnet), family)
+            return make_address_set((subnet.partition("/")[0] for subnet in subnets if subnet), family)
 
         starting = [(member.starts_on, member.isolation) for member in members if member.starts_on is not None]
         known = (address for addresses in around.known if (address := addresses[index]))
@@ -259,38 +276,40 @@ class IsolationMembers:
             _STARTS_CONFINED: list_subnets(node_id for node_id, own in starting if own.confined),
             _STARTS_SEALED: list_subnets(node_id for node_id, own in starting if own.sealed),
             _UNFILTERED: list_subnets(around.unfiltered),
-            _KNOWN: set_of((*known, *network.node_addresses), family),
-            _UNREPORTED: set_of(unreported, family),
+            _KNOWN: make_address_set((*known, *network.node_addresses), family),
+            _UNREPORTED: make_address_set(unreported, family),
         }
 
 
-def _is_unknown(network: Network, address: Expression, starts: str) -> tuple[Expression, ...]:
+def _match_unknown_address(network: Network, address: Expression, starts: str) -> tuple[Expression, ...]:
     """Return conditions that match an address that may belong to a starting container.
 
     Such an address is not known yet, and is in one of the node subnets in the set `starts`.
     """
-    return match.equal(match.subnet_of(address, network.subnet), f"@{starts}"), match.unequal(address, f"@{_KNOWN}")
+    return match.equal(match.mask_to_subnet(address, network.subnet), f"@{starts}"), match.unequal(
+        address, f"@{_KNOWN}"
+    )
 
 
-def _from_sealed(network: Network) -> list[tuple[Expression, ...]]:
+def _match_sealed_sources(network: Network) -> list[tuple[Expression, ...]]:
     source = match.source(network.family)
-    return [(match.equal(source, f"@{_SEALED}"),), _is_unknown(network, source, _STARTS_SEALED)]
+    return [(match.equal(source, f"@{_SEALED}"),), _match_unknown_address(network, source, _STARTS_SEALED)]
 
 
-def _node_checks(network: Network) -> Chain:
+def _make_node_input_chain(network: Network) -> Chain:
     """Return the chain that blocks fully isolated (`sealed`) containers from this node's own ports.
 
     HAProxy serves the production domains on those ports.
     """
-    rules = match.accept_name_queries(network.family, _NODES)
+    rules = match.accept_dns_queries(network.family, _NODES)
     if network.service_range:
         # The proxy of virtual addresses checks its clients itself.
         rules.append((match.equal(match.ORIGINAL_TARGET, match.network(network.service_range)), match.ACCEPT))
-    rules += ((*sealed, match.DROP) for sealed in _from_sealed(network))
+    rules += ((*sealed, match.DROP) for sealed in _match_sealed_sources(network))
     return Chain(tuple(rules), Hook("nat", "input", _BEFORE_MASQUERADE))
 
 
-def _checks(network: Network) -> Chain:
+def _make_isolation_chain(network: Network) -> Chain:
     """Return the main isolation chain.
 
     It checks the connections of this node's containers, and any connections that other nodes could not check.
@@ -304,7 +323,7 @@ def _checks(network: Network) -> Chain:
         published.append((match.TRANSLATED, is_published))
     # The engine's other networks have the containers of builds and pipelines, which are in no group.
     foreign = (_FROM_A_BRIDGE, *(match.unequal(source, match.network(range_)) for range_ in network.ranges))
-    is_unknown = partial(_is_unknown, network)
+    is_unknown = partial(_match_unknown_address, network)
     from_containers = [match.equal(source, match.network(range_)) for range_ in network.ranges]
     to_containers = [match.equal(target, match.network(range_)) for range_ in network.ranges]
     is_remote = match.unequal(source, match.network(network.subnet))
@@ -312,18 +331,18 @@ def _checks(network: Network) -> Chain:
     rules: list[tuple[Expression, ...]] = [
         *match.drop_link_local(network.family),
         *((*foreign, *conditions, match.ACCEPT) for conditions in published),
-        (*foreign, match.goto_by(target, _MEMBERS)),
+        (*foreign, match.goto_via_verdict_map(target, _MEMBERS)),
         (*foreign, *is_unknown(target, _STARTS_PROTECTED), match.DROP),
         (match.equal(source, f"@{_NODES}"), match.ACCEPT),
         *((each, *is_unknown(target, _STARTS_PROTECTED), match.DROP) for each in from_containers),
-        *((each, is_remote, is_unreported, match.goto_by(target, _MEMBERS)) for each in from_containers),
-        (is_remote, match.unequal(match.subnet_of(source, network.subnet), f"@{_UNFILTERED}"), match.ACCEPT),
-        *match.accept_name_queries(network.family, _NODES),
+        *((each, is_remote, is_unreported, match.goto_via_verdict_map(target, _MEMBERS)) for each in from_containers),
+        (is_remote, match.unequal(match.mask_to_subnet(source, network.subnet), f"@{_UNFILTERED}"), match.ACCEPT),
+        *match.accept_dns_queries(network.family, _NODES),
         (match.equal(source, f"@{_INTERNAL}"), *outside, match.DROP),
         (*is_unknown(source, _STARTS_INTERNAL), *outside, match.DROP),
-        *((*sealed, *conditions, match.DROP) for sealed in _from_sealed(network) for conditions in published),
+        *((*sealed, *conditions, match.DROP) for sealed in _match_sealed_sources(network) for conditions in published),
         *((*conditions, match.ACCEPT) for conditions in published),
-        (match.goto_by(target, _MEMBERS),),
+        (match.goto_via_verdict_map(target, _MEMBERS),),
         *((match.equal(source, f"@{_CONFINED}"), each, match.DROP) for each in to_containers),
         *((*is_unknown(source, _STARTS_CONFINED), each, match.DROP) for each in to_containers),
     ]

@@ -58,7 +58,7 @@ def network(text: str) -> Expression:
     return {"prefix": {"addr": address, "len": int(length)}}
 
 
-def subnet_of(address: Expression, subnet: str) -> Expression:
+def mask_to_subnet(address: Expression, subnet: str) -> Expression:
     """Return an expression that masks `address` to its subnet's first address, using the netmask of `subnet`."""
     return {"&": [address, str(ipaddress.ip_network(subnet).netmask)]}
 
@@ -67,12 +67,12 @@ def concatenation(*parts: Expression) -> Expression:
     return {"concat": list(parts)}
 
 
-def goto_by(key: Expression, name: str) -> Expression:
+def goto_via_verdict_map(key: Expression, name: str) -> Expression:
     """Return a statement that goes to the chain for `key` in the verdict map `name`, or else to the next rule."""
     return {"vmap": {"key": key, "data": f"@{name}"}}
 
 
-def accept_name_queries(family: Family, nodes: str) -> list[tuple[Expression, ...]]:
+def accept_dns_queries(family: Family, nodes: str) -> list[tuple[Expression, ...]]:
     """Return rules that allow DNS queries to the addresses in the set `nodes`.
 
     A container's second resolver is on another node, and must be as reachable as the first. Resolvers have only IPv4.

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 
 from runtime.network.netlink_dump import dump
-from runtime.network.netlink_messages import ERROR, NESTED, attributes, error_code, message, messages
+from runtime.network.netlink_messages import ERROR, NESTED, error_code, message, parse_attributes, parse_messages
 from runtime.network.nft.encoding import FAMILIES, number, request, text
 from runtime.network.nft.errors import NftError
 
@@ -27,10 +27,10 @@ _READ_BYTES = 256 * 1024
 _FAMILY_NAMES = {int(family): name for name, family in FAMILIES.items()}
 
 
-def change(transaction: bytes) -> None:
+def apply_transaction(transaction: bytes) -> None:
     """Apply an encoded transaction atomically."""
-    with _kernel() as kernel:
-        send_change(kernel, transaction)
+    with _open_nft_socket() as kernel:
+        send_transaction(kernel, transaction)
 
 
 def open_socket() -> socket.socket:
@@ -38,12 +38,17 @@ def open_socket() -> socket.socket:
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
 
 
-def send_change(kernel: socket.socket, transaction: bytes) -> None:
-    """Like `change`, but over a socket from `open_socket`. Also raises OSError."""
+def send_transaction(kernel: socket.socket, transaction: bytes) -> None:
+    """Like `apply_transaction`, but over a socket from `open_socket`. Also raises OSError."""
     kernel.send(transaction)
     # The kernel processes the transaction and queues its responses before `send` returns.
     kernel.setblocking(False)
-    codes = [error_code(body) for data in _queued(kernel) for kind, body in messages(data) if kind == ERROR]
+    codes = [
+        error_code(body)
+        for data in _read_queued_responses(kernel)
+        for kind, body in parse_messages(data)
+        if kind == ERROR
+    ]
     if not codes or any(codes):
         reason = next((os.strerror(code) for code in codes if code), "no acknowledgement")
         raise NftError(f"the kernel did not change its rules: {reason}")
@@ -51,10 +56,10 @@ def send_change(kernel: socket.socket, transaction: bytes) -> None:
 
 def generation() -> int:
     """Return the ruleset generation, which changes whenever any program changes the kernel's rules."""
-    with _kernel() as kernel:
+    with _open_nft_socket() as kernel:
         kernel.send(message(*request(_GET_GENERATION)))
-        for _, body in messages(kernel.recv(_READ_BYTES)):
-            number = dict(attributes(body[_FAMILY_HEADER_BYTES:])).get(_GENERATION)
+        for _, body in parse_messages(kernel.recv(_READ_BYTES)):
+            number = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:])).get(_GENERATION)
             if number is not None:
                 return int.from_bytes(number)
     raise NftError("the kernel did not return the generation of its rules")
@@ -64,7 +69,7 @@ def chains(table: str) -> frozenset[tuple[str, str]]:
     """Return the family and name of each chain in the tables called `table`."""
     names = set()
     for body in _dump(*request(_GET_CHAIN)):
-        chain = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
+        chain = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:]))
         if chain.get(_TABLE) == table.encode() + b"\0" and body[0] in _FAMILY_NAMES:
             names.add((_FAMILY_NAMES[body[0]], _text(chain[_CHAIN_NAME])))
     return frozenset(names)
@@ -75,7 +80,7 @@ def count_rules(table: str) -> Counter[tuple[str, str]]:
     counts = Counter[tuple[str, str]]()
     for name, family in FAMILIES.items():
         for body in _dump(*request(_GET_RULE, family, text(_TABLE, table))):
-            rule = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
+            rule = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:]))
             counts[name, _text(rule[_CHAIN_OF_RULE])] += 1
     return counts
 
@@ -85,8 +90,10 @@ def count_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]
     counts = Counter[str]()
     for name in sets:
         for body in _dump(*request(_GET_ELEMENTS, FAMILIES[family], text(_TABLE, table), text(_SET_NAME, name))):
-            lists = (value for kind, value in attributes(body[_FAMILY_HEADER_BYTES:]) if kind & ~NESTED == _ELEMENTS)
-            counts[name] += sum(1 for elements in lists for _ in attributes(elements))
+            lists = (
+                value for kind, value in parse_attributes(body[_FAMILY_HEADER_BYTES:]) if kind & ~NESTED == _ELEMENTS
+            )
+            counts[name] += sum(1 for elements in lists for _ in parse_attributes(elements))
     return counts
 
 
@@ -94,14 +101,14 @@ def counters(family: str, table: str) -> dict[str, int]:
     """Return the packet count of each named counter."""
     packets = {}
     for body in _dump(*request(_GET_OBJECT, FAMILIES[family], text(_TABLE, table), number(_KIND, _COUNTER))):
-        counter = {kind & ~NESTED: value for kind, value in attributes(body[_FAMILY_HEADER_BYTES:])}
+        counter = {kind & ~NESTED: value for kind, value in parse_attributes(body[_FAMILY_HEADER_BYTES:])}
         if counter.get(_TABLE) == table.encode() + b"\0":
-            packets[_text(counter[_OBJECT_NAME])] = int.from_bytes(dict(attributes(counter[_DATA]))[_PACKETS])
+            packets[_text(counter[_OBJECT_NAME])] = int.from_bytes(dict(parse_attributes(counter[_DATA]))[_PACKETS])
     return packets
 
 
 @contextmanager
-def _kernel() -> Iterator[socket.socket]:
+def _open_nft_socket() -> Iterator[socket.socket]:
     try:
         with open_socket() as kernel:
             yield kernel
@@ -116,7 +123,7 @@ def _dump(kind: int, body: bytes) -> list[bytes]:
         raise NftError(f"the kernel's rules cannot be read: {error.strerror}") from error
 
 
-def _queued(kernel: socket.socket) -> Iterator[bytes]:
+def _read_queued_responses(kernel: socket.socket) -> Iterator[bytes]:
     with suppress(BlockingIOError):
         while True:
             yield kernel.recv(_READ_BYTES)

@@ -13,14 +13,14 @@ from runtime.network.nft.errors import NftError
 from runtime.network.nft.ruleset import TABLE, Command, Family
 
 
-def change_or_write_script(commands: Sequence[Command]) -> str | None:
+def apply_or_render_script(commands: Sequence[Command]) -> str | None:
     """Apply `commands` over netlink and return None, or return them as input for nft if they cannot be encoded.
 
     Blocks. Raises NftError.
     """
-    transaction = encoding.transaction(commands)
+    transaction = encoding.encode_transaction(commands)
     if transaction is not None:
-        netlink.change(transaction)
+        netlink.apply_transaction(transaction)
         return None
     # A single `json.dumps` of all commands would hold the GIL, and so block the event loop, until it finishes.
     return '{"nftables": [' + ", ".join(json.dumps(command) for command in commands) + "]}"
@@ -31,7 +31,7 @@ class Nft:
 
     async def apply(self, commands: Sequence[Command]) -> None:
         """Apply all commands atomically, in one transaction."""
-        script = await trio.to_thread.run_sync(change_or_write_script, commands)
+        script = await trio.to_thread.run_sync(apply_or_render_script, commands)
         if script is not None:
             await self._run(["nft", "-j", "-f", "-"], script)
 

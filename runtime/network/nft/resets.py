@@ -51,7 +51,7 @@ async def reset_connections(backends: Collection[Subnet], list_spared: Callable[
     broken = [flow for flow in flows if flow not in attempts]
     if broken or doubted:
         await Nft().run_script(_render_rejection(broken))
-        await trio.to_thread.run_sync(tickle, [(flow.client, flow.server) for flow in (*broken, *doubted)])
+        await trio.to_thread.run_sync(send_tickle_acks, [(flow.client, flow.server) for flow in (*broken, *doubted)])
     return len(flows)
 
 
@@ -60,7 +60,7 @@ async def remove_rules() -> None:
     await Nft().run_script(f"table inet {TABLE}\ndelete table inet {TABLE}\n")
 
 
-def tickle(connections: Iterable[tuple[Endpoint, Endpoint]]) -> None:
+def send_tickle_acks(connections: Iterable[tuple[Endpoint, Endpoint]]) -> None:
     """Send a tickle for each (client, server) pair, which provokes an ACK from the client.
 
     Requires root. Blocks. Raises OSError.

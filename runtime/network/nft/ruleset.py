@@ -80,18 +80,18 @@ def remove_table(family: Family = IPV4) -> list[Command]:
 def replace_table(new: Ruleset) -> list[Command]:
     """Return the commands that replace the table and all its contents."""
     table = {"table": {"family": new.family.table, "name": TABLE}}
-    return [*remove_table(new.family), {"add": table}, *changes(Ruleset(family=new.family), new)]
+    return [*remove_table(new.family), {"add": table}, *diff_rulesets(Ruleset(family=new.family), new)]
 
 
-def changes(old: Ruleset, new: Ruleset) -> list[Command]:
+def diff_rulesets(old: Ruleset, new: Ruleset) -> list[Command]:
     """Return the commands that turn `old` into `new`, to be run in one transaction. Both must have the same family."""
-    in_table = partial(_in_table, new.family)
+    in_table = partial(_make_table_object, new.family)
     return [
         *({"add": in_table("counter", name=name)} for name in sorted(new.counters - old.counters)),
-        *_set_additions(old, new, in_table),
+        *_plan_set_additions(old, new, in_table),
         *_chain_changes(old, new, in_table),
         *_element_changes(old, new, in_table),
-        *_removals(old, new, in_table),
+        *_plan_removals(old, new, in_table),
     ]
 
 
@@ -99,11 +99,11 @@ InTable = Callable[..., Expression]
 """A function that builds the JSON for an object in the table, given its kind and fields."""
 
 
-def _in_table(family: Family, kind: str, **fields: Any) -> Expression:
+def _make_table_object(family: Family, kind: str, **fields: Any) -> Expression:
     return {kind: {"family": family.table, "table": TABLE, **fields}}
 
 
-def _set_additions(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
+def _plan_set_additions(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
     """Yield the commands that create new sets, still empty.
 
     The elements come later, because rules refer to sets while the elements of a verdict map refer to chains.
@@ -150,12 +150,16 @@ def _element_changes(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[
         removed = [key for key in known if wanted.elements.get(key, "") != known[key]]
         added = {key: chain for key, chain in wanted.elements.items() if key not in known or known[key] != chain}
         if removed:
-            yield {"delete": in_table("element", name=name, elem=[_key(key) for key in removed])}
+            yield {"delete": in_table("element", name=name, elem=[_key_to_json(key) for key in removed])}
         if added:
-            yield {"add": in_table("element", name=name, elem=[_element(key, chain) for key, chain in added.items()])}
+            yield {
+                "add": in_table(
+                    "element", name=name, elem=[_element_to_json(key, chain) for key, chain in added.items()]
+                )
+            }
 
 
-def _removals(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
+def _plan_removals(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
     """Yield the commands that delete obsolete objects.
 
     Chains are flushed first, because their rules refer to sets, chains and counters.
@@ -171,16 +175,16 @@ def _removals(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command
         yield {"delete": in_table("counter", name=name)}
 
 
-def _element(key: Key, chain: str | None) -> Any:
-    return _key(key) if chain is None else [_key(key), {"goto": {"target": chain}}]
+def _element_to_json(key: Key, chain: str | None) -> Any:
+    return _key_to_json(key) if chain is None else [_key_to_json(key), {"goto": {"target": chain}}]
 
 
-def _key(key: Key) -> Any:
+def _key_to_json(key: Key) -> Any:
     if isinstance(key, tuple):
         return {"concat": list(key)}
     address, slash, length = key.partition("/")
     return {"prefix": {"addr": address, "len": int(length)}} if slash else address
 
 
-def set_of(addresses: Iterable[str], family: Family = IPV4, *, interval: bool = False) -> NamedSet:
+def make_address_set(addresses: Iterable[str], family: Family = IPV4, *, interval: bool = False) -> NamedSet:
     return NamedSet(type=(family.address,), elements=dict.fromkeys(addresses), interval=interval)

@@ -14,7 +14,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.network.netlink_messages import attribute, attributes, message, messages
+from runtime.network.netlink_messages import encode_attribute, message, parse_attributes, parse_messages
 
 log = structlog.get_logger()
 
@@ -55,7 +55,7 @@ async def follow(group: int) -> None:
     with raw:
         raw.bind((0, 0))
         raw.setblocking(False)
-        for request in _subscription(group):
+        for request in _make_subscribe_messages(group):
             raw.send(request)
         while True:
             await trio.lowlevel.wait_readable(raw)
@@ -67,25 +67,27 @@ async def follow(group: int) -> None:
                 # The socket's buffer overflowed.
                 log.warning("policy_traffic_lost", reason=str(error))
                 continue
-            for packet in parse(data):
+            for packet in parse_logged_packets(data):
                 log.info("policy_traffic", **{name: getattr(packet, name) for name in LoggedPacket.__struct_fields__})
 
 
-def _subscription(group: int) -> Iterator[bytes]:
-    yield _config(group, _COMMAND, struct.pack("=B", _BIND))
-    yield _config(group, _TIMEOUT, struct.pack("!I", _BATCH_CENTISECONDS))
-    yield _config(group, _MODE, struct.pack("!IBB", _COPIED_BYTES, _COPY_PACKET, 0))
+def _make_subscribe_messages(group: int) -> Iterator[bytes]:
+    yield _encode_config_message(group, _COMMAND, struct.pack("=B", _BIND))
+    yield _encode_config_message(group, _TIMEOUT, struct.pack("!I", _BATCH_CENTISECONDS))
+    yield _encode_config_message(group, _MODE, struct.pack("!IBB", _COPIED_BYTES, _COPY_PACKET, 0))
 
 
-def _config(group: int, kind: int, value: bytes) -> bytes:
-    return message(_ULOG << 8 | _CONFIG, struct.pack("!BBH", socket.AF_UNSPEC, 0, group) + attribute(kind, value))
+def _encode_config_message(group: int, kind: int, value: bytes) -> bytes:
+    return message(
+        _ULOG << 8 | _CONFIG, struct.pack("!BBH", socket.AF_UNSPEC, 0, group) + encode_attribute(kind, value)
+    )
 
 
-def parse(data: bytes) -> Iterator[LoggedPacket]:
+def parse_logged_packets(data: bytes) -> Iterator[LoggedPacket]:
     """Yield the logged packets in the data of one netlink read, ignoring other messages."""
-    for kind, body in messages(data):
+    for kind, body in parse_messages(data):
         if kind == _ULOG << 8 | _PACKET:
-            fields = dict(attributes(body[_FAMILY_HEADER_BYTES:]))
+            fields = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:]))
             logged = _parse_packet(fields.get(_PREFIX, b""), fields.get(_PAYLOAD, b""))
             if logged is not None:
                 yield logged

@@ -43,7 +43,7 @@ class UdpBackends:
         changed, self._changed = self._changed, {}
         return changed
 
-    def take_opened(self) -> list[Frontend]:
+    def take_newly_served(self) -> list[Frontend]:
         """Return the `host`-mode ports that got their first backend since the last call."""
         opened, self._opened = self._opened, []
         return opened

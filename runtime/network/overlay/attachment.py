@@ -11,14 +11,14 @@ class NetworkNotReady(Exception):
     """The overlay is still being set up, or cannot isolate the container. The operation will be retried."""
 
 
-class Attachment(Struct, frozen=True):
+class NetworkAttachment(Struct, frozen=True):
     """The engine network that a container is connected to, and its DNS resolvers in order of preference."""
 
     network: str
     resolvers: tuple[str, ...] = ()
 
 
-Attach = Callable[[], Awaitable[Attachment | None]]
+Attach = Callable[[], Awaitable[NetworkAttachment | None]]
 """A function that returns a new container's network configuration, or None for the engine's default network.
 
 Raises NetworkNotReady.
@@ -33,5 +33,5 @@ async def admit_all(task_id: str) -> None:
     """Let every task start at once. This is the `Admit` function for nodes without nftables rules."""
 
 
-async def default_network() -> None:
+async def attach_default_network() -> None:
     """Select the engine's default network. This is the `Attach` for nodes without an overlay."""

@@ -19,10 +19,14 @@ _MODULES = Path("/lib/modules")
 
 async def detect() -> tuple[Capability, ...]:
     """Return whether this machine supports WireGuard, IPv6 and IPVS. Raises OverlayError."""
-    return (await wireguard.capability(), await trio.to_thread.run_sync(_ipv6), await trio.to_thread.run_sync(_ipvs))
+    return (
+        await wireguard.capability(),
+        await trio.to_thread.run_sync(_detect_ipv6),
+        await trio.to_thread.run_sync(_detect_ipvs),
+    )
 
 
-def _ipv6() -> Capability:
+def _detect_ipv6() -> Capability:
     try:
         disabled = (_IPV6 / "all/disable_ipv6").read_text().strip() != "0"
     except OSError:
@@ -35,7 +39,7 @@ def _ipv6() -> Capability:
     return Capability(IPV6, True, "the kernel's")
 
 
-def _ipvs() -> Capability:
+def _detect_ipvs() -> Capability:
     release = os.uname().release
     lists = [_MODULES / release / name for name in ("modules.builtin", "modules.dep")]
     if _IPVS.exists() or any("/ip_vs.ko" in path.read_text() for path in lists if path.is_file()):

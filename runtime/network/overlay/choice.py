@@ -59,7 +59,7 @@ def _find_blocker(engine: str, docker_host: str, advertise: str) -> str | None:
         return f"this node advertises {advertise}, a loopback address"
     if not _has_net_admin():
         return "the daemon lacks CAP_NET_ADMIN; run it as root"
-    return _other_namespace(docker_host.removeprefix("unix://"))
+    return _explain_other_netns(docker_host.removeprefix("unix://"))
 
 
 def _has_net_admin() -> bool:
@@ -69,7 +69,7 @@ def _has_net_admin() -> bool:
     return False
 
 
-def _other_namespace(path: str) -> str | None:
+def _explain_other_netns(path: str) -> str | None:
     """Return why the engine at socket `path` may be in another network namespace, or None if it is in this one."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connected:

@@ -80,13 +80,13 @@ async def run(
                         await trio.to_thread.run_sync(ContainerSockets, pid) as sockets,
                         socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as own,
                     ):
-                        await _probe_from(
+                        await _probe_from_container(
                             sockets, ResolverProbe(own), overlay, engine_id, remote_containers, set_problems, period_s
                         )
         await trio.sleep(period_s)
 
 
-async def _probe_from(
+async def _probe_from_container(
     sockets: ContainerSockets,
     from_node: ResolverProbe,
     overlay: LocalOverlay,
@@ -111,11 +111,11 @@ async def _probe_from(
         await trio.sleep(period_s)
         unanswered_queries = 0 if sockets.resolver.has_answered() else unanswered_queries + 1
         lost_queries = lost_queries + 1 if from_node.has_answered() and unanswered_queries else 0
-        silent = [*silent, remote] if remote is not None and not sockets.has_ponged(remote.address) else []
-        set_problems(_problems(plan, unanswered_queries, lost_queries, silent))
+        silent = [*silent, remote] if remote is not None and not sockets.has_ping_reply_from(remote.address) else []
+        set_problems(_describe_probe_problems(plan, unanswered_queries, lost_queries, silent))
 
 
-def _problems(
+def _describe_probe_problems(
     plan: OverlayPlan, unanswered_queries: int, lost_queries: int, silent: Sequence[RemoteContainer]
 ) -> tuple[str, ...]:
     """Turn the counts of missed probes into user-facing messages.

@@ -10,7 +10,7 @@ from contextlib import suppress
 import dns.message
 import dns.reversename
 
-from runtime.network.namespaces import in_network_of
+from runtime.network.namespaces import run_in_netns_of
 from runtime.network.overlay.plan import DNS_PORT
 
 _ECHO_REQUEST, _ECHO_REPLY = 8, 0
@@ -32,7 +32,7 @@ class ResolverProbe:
 
     def has_answered(self) -> bool:
         """Return whether an answer has arrived since the last call."""
-        return bool(_received(self._sender))
+        return bool(_read_queued_packets(self._sender))
 
 
 class ContainerSockets:
@@ -40,7 +40,7 @@ class ContainerSockets:
 
     def __init__(self, pid: int) -> None:
         """Open the sockets in the network namespace of `pid`. Blocks briefly: run it in a thread. Raises OSError."""
-        self._dns, self._icmp = in_network_of(pid, _open_sockets)
+        self._dns, self._icmp = run_in_netns_of(pid, _open_sockets)
         self.resolver = ResolverProbe(self._dns)
         self._identifier = os.getpid() & 0xFFFF
 
@@ -57,9 +57,9 @@ class ContainerSockets:
         message = _ICMP_HEADER.pack(_ECHO_REQUEST, 0, _checksum(message), self._identifier, 0)
         self._icmp.sendto(message, (address, 0))
 
-    def has_ponged(self, address: str) -> bool:
+    def has_ping_reply_from(self, address: str) -> bool:
         """Return whether `address` has replied to an echo request since the last call."""
-        return any(sender == address and self._is_reply(packet) for packet, sender in _received(self._icmp))
+        return any(sender == address and self._is_reply(packet) for packet, sender in _read_queued_packets(self._icmp))
 
     def _is_reply(self, packet: bytes) -> bool:
         """Return whether an IP packet is a reply to one of our pings.
@@ -73,7 +73,7 @@ class ContainerSockets:
         return (type_, identifier) == (_ECHO_REPLY, self._identifier)
 
 
-def _received(receiving: socket.socket) -> list[tuple[bytes, str]]:
+def _read_queued_packets(receiving: socket.socket) -> list[tuple[bytes, str]]:
     """Read all queued packets, with their senders' addresses."""
     packets = []
     with suppress(BlockingIOError):

@@ -52,7 +52,7 @@ class DirectProbes:
         self._last_round = {name: number for name, number in self._last_round.items() if name in names}
         self.reachable = frozenset(name for name in self.reachable & names if self._tracker.missed(name) < MAX_MISSES)
         candidates = [peer for peer in adjacent if should_answer(peer.node_id)]
-        peers = sorted(candidates, key=self._priority)[:PROBES_PER_ROUND]
+        peers = sorted(candidates, key=self._compute_probe_priority)[:PROBES_PER_ROUND]
         probed = [peer.node_id for peer in peers]
         self._tracker.begin_round(probed)
         self._last_round |= dict.fromkeys(probed, self._round)
@@ -62,6 +62,6 @@ class DirectProbes:
         if self._tracker.record_response(node_id):
             self.reachable |= {node_id}
 
-    def _priority(self, peer: Peer) -> tuple[bool, int, str]:
+    def _compute_probe_priority(self, peer: Peer) -> tuple[bool, int, str]:
         is_doubtful = peer.node_id in self.reachable and self._tracker.missed(peer.node_id) > 0
         return not is_doubtful, self._last_round.get(peer.node_id, 0), peer.node_id

@@ -22,7 +22,7 @@ from runtime.backoff import Backoff
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.errors import EngineError
 from runtime.network.overlay import reconciler
-from runtime.network.overlay.attachment import Attachment, NetworkNotReady
+from runtime.network.overlay.attachment import NetworkAttachment, NetworkNotReady
 from runtime.network.overlay.engine_network import EngineNetwork
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.iptables import Iptables
@@ -35,8 +35,8 @@ from runtime.network.overlay.plan import (
     VXLAN,
     OverlayPlan,
     Peer,
-    behind_nat,
-    excluding,
+    adjust_plan_for_nat,
+    exclude_own_networks,
     plan,
     without_ipv6,
 )
@@ -67,7 +67,7 @@ class OverlayConfig(Struct, frozen=True, kw_only=True):
     retry_last_s: float = 5.0
 
 
-class Names(Protocol):
+class ResolverSource(Protocol):
     """Provides the DNS resolvers for containers, and the problems of this node's own resolver.
 
     Implemented by `runtime.network.dns.service.NameService`.
@@ -77,7 +77,7 @@ class Names(Protocol):
     def problems(self) -> Sequence[str]: ...
 
 
-class Probes(Protocol):
+class ProbeResultSource(Protocol):
     """Provides the problems found by probes, and the nodes that can be reached without the tunnel.
 
     Implemented by `runtime.network.overlay.prober.Prober`.
@@ -111,8 +111,8 @@ class Overlay:
         networks: DockerEngineNetworks,
         kernel: Kernel,
         labels: Mapping[str, str],
-        names: Names,
-        probes: Probes,
+        names: ResolverSource,
+        probes: ProbeResultSource,
         rule_store: RuleStore,
         config: OverlayConfig | None = None,
     ) -> None:
@@ -141,21 +141,21 @@ class Overlay:
 
     # -- for other components
 
-    async def attach(self) -> Attachment | None:
+    async def attach(self) -> NetworkAttachment | None:
         """Return a new container's network configuration, or None if it must use the engine's default network.
 
         Raises:
             NetworkNotReady: the first set-up has not ended yet.
         """
-        await self.wait_set_up()
+        await self.wait_for_initial_setup()
         if self.plan is not None and not self._has_reported.is_set() and not self._network.is_usable:
             # A container keeps its network for life, and other nodes would never reach it in the default one.
             raise NetworkNotReady("the node's overlay network is not set up yet")
         if self.plan is None or not self._network.is_usable:
             return None
-        return Attachment(NETWORK, self._names.resolvers(self.plan))
+        return NetworkAttachment(NETWORK, self._names.resolvers(self.plan))
 
-    async def wait_set_up(self) -> None:
+    async def wait_for_initial_setup(self) -> None:
         """Wait until the initial setup has finished, for at most `first_wait_s`."""
         with trio.move_on_after(self._config.first_wait_s):
             await self._has_reported.wait()
@@ -183,7 +183,7 @@ class Overlay:
                 await self._iptables.load()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._kernel.watch, self.reconcile_soon)
-                    nursery.start_soon(self._follow_state)
+                    nursery.start_soon(self._reconcile_on_plan_change)
                     task_status.started()
                     await self._reconcile_repeatedly()
         finally:
@@ -205,7 +205,7 @@ class Overlay:
                 await self._reconcile_due.wait()
             await trio.sleep(self._config.settle_s)
 
-    async def _follow_state(self) -> None:
+    async def _reconcile_on_plan_change(self) -> None:
         while True:
             if plan(self._fsm.state, self._node_id) != self.plan:
                 self.reconcile_soon()
@@ -237,11 +237,11 @@ class Overlay:
             network = await self._network.find()
             self.containers = () if network is None else network.containers
             actual = await self._kernel.read_state()
-            wanted = self._adjust_for_nat(excluding(wanted, actual.own_networks), actual)
-            if wanted.ranges6 and (reason := self._ipv6_problem(wanted, actual)) is not None:
+            wanted = self._adjust_for_nat(exclude_own_networks(wanted, actual.own_networks), actual)
+            if wanted.ranges6 and (reason := self._explain_missing_ipv6(wanted, actual)) is not None:
                 problems.append(reason)
                 wanted = without_ipv6(wanted)
-            adjacent = await self._adjacent(wanted, actual)
+            adjacent = await self._list_direct_probe_peers(wanted, actual)
             wanted = replace(wanted, direct_nodes=self._probes.directly_reachable() if adjacent else None)
             # The engine cannot create a network without its own rules, so they are restored first.
             underlay = reconciler.underlay_link(actual.links, wanted.local_address)
@@ -251,14 +251,14 @@ class Overlay:
                 network, actual = None, await self._kernel.read_state()
             if network is not None and spec.subnet6 and network.spec.subnet6 != spec.subnet6:
                 problems.append(_NO_IPV6_YET)
-            await self._kernel.forward_packets(ipv6=bool(wanted.subnet6))
+            await self._kernel.enable_ip_forwarding(ipv6=bool(wanted.subnet6))
             actual = await self._apply_changes(wanted, actual)
             self.adjacent = adjacent
         except (OverlayError, EngineError) as error:
             return self._make_report(str(error))
         unroutable = [
             f"{peer.node_id} is not on this node's network, use --overlay vxlan"
-            for peer in reconciler.unroutable(wanted, actual)
+            for peer in reconciler.list_unroutable_peers(wanted, actual)
         ]
         return self._make_report(
             *wanted.problems, *problems, *unroutable, *self._names.problems(), *self._probes.problems()
@@ -275,9 +275,9 @@ class Overlay:
         """
         if reconciler.find_link(actual.links, wanted.address) is not None:
             self._own_address = wanted.address
-        return wanted if wanted.address == self._own_address else behind_nat(wanted, actual.default_sources)
+        return wanted if wanted.address == self._own_address else adjust_plan_for_nat(wanted, actual.default_sources)
 
-    def _ipv6_problem(self, wanted: OverlayPlan, actual: KernelState) -> str | None:
+    def _explain_missing_ipv6(self, wanted: OverlayPlan, actual: KernelState) -> str | None:
         """Return why this node's containers cannot have IPv6, or None if they can."""
         capability = next((each for each in self._capabilities if each.name == IPV6), None)
         if capability is not None and not capability.available:
@@ -296,7 +296,7 @@ class Overlay:
             )
         return None
 
-    async def _adjacent(self, wanted: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
+    async def _list_direct_probe_peers(self, wanted: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
         """Return the nodes that can be probed on the direct path.
 
         The result is empty with a strict rp_filter: while only one of two nodes uses the direct path, requests and
@@ -309,8 +309,8 @@ class Overlay:
             return ()
         if not self._knows_direct_routes:
             self._knows_direct_routes = True
-            self._probes.assume_reachable(reconciler.directly_routed(wanted, actual))
-        return reconciler.adjacent(wanted, actual)
+            self._probes.assume_reachable(reconciler.list_directly_routed_nodes(wanted, actual))
+        return reconciler.list_adjacent_peers(wanted, actual)
 
     async def _update_capabilities(self, wanted: OverlayPlan) -> None:
         """Detect the machine's capabilities once, and again as long as a capability that the plan needs is missing."""

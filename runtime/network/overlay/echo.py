@@ -40,7 +40,7 @@ class EchoSocket(Generic[Key]):
         """Bind the socket. Raises OSError."""
         self._on_answer = on_answer
         self._pending: dict[bytes, Key] = {}
-        self._socket = _bound(address)
+        self._socket = _bind_echo_socket(address)
 
     def __enter__(self) -> EchoSocket[Key]:
         return self
@@ -75,7 +75,7 @@ class EchoSocket(Generic[Key]):
                     self._socket.sendto(_ANSWER + token, sender)
 
 
-def _bound(address: str) -> socket.socket:
+def _bind_echo_socket(address: str) -> socket.socket:
     """Return a socket bound to `address`, even if no interface has it yet.
 
     Its packets are never fragmented, so that long probes test the path's MTU.

@@ -70,7 +70,7 @@ class EngineNetwork:
             OverlayError: containers use a network that cannot be used here.
             EngineError: the engine refuses.
         """
-        self.is_usable = existing is not None and _is_acceptable(existing, spec)
+        self.is_usable = existing is not None and _is_network_reusable(existing, spec)
         if self.is_usable:
             return False
         if existing is not None:
@@ -90,7 +90,7 @@ class EngineNetwork:
             await self._networks.remove(NETWORK)
 
 
-def _is_acceptable(network: NetworkState, spec: NetworkSpec) -> bool:
+def _is_network_reusable(network: NetworkState, spec: NetworkSpec) -> bool:
     """Return whether an existing network is usable, even if it differs from `spec`.
 
     Its MTU may differ, since the bridge informs containers about packets that are too large (RFC 1191). While it has

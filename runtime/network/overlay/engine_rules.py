@@ -13,11 +13,13 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from runtime.network.overlay.firewall import is_own, tables
+from runtime.network.overlay.firewall import is_overlay_rule, tables
 
 GRACE_S = 2.0
 """How long to wait before restoring the rules: Docker does it itself when firewalld announces a reload."""
-LOST = "the engine's iptables rules (chains DOCKER…) were deleted; if this message persists, restart the engine"
+RULES_LOST_MESSAGE = (
+    "the engine's iptables rules (chains DOCKER…) were deleted; if this message persists, restart the engine"
+)
 
 _OWN = "DOCKER"
 _LINK = re.compile(r" -[io] (\S+)")
@@ -42,9 +44,14 @@ class TableRules(Struct, frozen=True):
 def engine_rules(saved: str) -> dict[str, TableRules]:
     """Extract the engine's rules from the output of iptables-save, for each table that has chains of the engine."""
     by_table = tables(saved)
-    bridges = {link for lines in by_table.values() for rule in _own(lines) for link in _LINK.findall(rule)}
+    bridges = {
+        link
+        for lines in by_table.values()
+        for rule in _select_engine_chain_rules(lines)
+        for link in _LINK.findall(rule)
+    }
     return {
-        name: _table_rules(lines, bridges)
+        name: _extract_table_rules(lines, bridges)
         for name, lines in by_table.items()
         if any(line.startswith(f":{_OWN}") for line in lines)
     }
@@ -81,31 +88,33 @@ class EngineRules:
         if now_s < self._lost_at_s + GRACE_S:
             return None
         by_table = tables(saved)
-        lines = [line for name, rules in lost.items() for line in _restoration(name, rules, by_table.get(name, []))]
+        lines = [
+            line for name, rules in lost.items() for line in _render_table_restore(name, rules, by_table.get(name, []))
+        ]
         return "\n".join([*lines, ""])
 
 
-def _own(lines: Sequence[str]) -> Iterator[str]:
+def _select_engine_chain_rules(lines: Sequence[str]) -> Iterator[str]:
     """Yield the rules in the engine's chains, except the overlay's own rules."""
-    return (line for line in lines if line.startswith(f"-A {_OWN}") and not is_own(line))
+    return (line for line in lines if line.startswith(f"-A {_OWN}") and not is_overlay_rule(line))
 
 
-def _table_rules(lines: Sequence[str], bridges: set[str]) -> TableRules:
-    chains = tuple(_without_counts(line) for line in lines if line.startswith((f":{_OWN}", ":FORWARD DROP ")))
+def _extract_table_rules(lines: Sequence[str], bridges: set[str]) -> TableRules:
+    chains = tuple(_zero_chain_counters(line) for line in lines if line.startswith((f":{_OWN}", ":FORWARD DROP ")))
     in_other_chains = [line for line in lines if line.startswith("-A ") and not line.startswith(f"-A {_OWN}")]
-    entries = tuple(line for line in in_other_chains if not is_own(line) and _is_engines(line, bridges))
-    return TableRules(chains, tuple(_own(lines)), entries)
+    entries = tuple(line for line in in_other_chains if not is_overlay_rule(line) and _is_engine_rule(line, bridges))
+    return TableRules(chains, tuple(_select_engine_chain_rules(lines)), entries)
 
 
-def _is_engines(rule: str, bridges: set[str]) -> bool:
+def _is_engine_rule(rule: str, bridges: set[str]) -> bool:
     return f" -j {_OWN}" in rule or _HAIRPIN.match(rule) is not None or not bridges.isdisjoint(_LINK.findall(rule))
 
 
-def _without_counts(chain: str) -> str:
+def _zero_chain_counters(chain: str) -> str:
     return f"{chain.rpartition(' ')[0]} [0:0]"
 
 
-def _restoration(table: str, rules: TableRules, have: Sequence[str]) -> list[str]:
+def _render_table_restore(table: str, rules: TableRules, have: Sequence[str]) -> list[str]:
     # As the engine does, insert at the top: the last rule first, so that they keep their order.
     insertions = [entry.replace("-A", "-I", 1) for entry in reversed(rules.entries) if entry not in have]
     return [f"*{table}", *rules.chains, *rules.own, *insertions, "COMMIT"]

@@ -58,12 +58,12 @@ class _Chain(Struct, frozen=True, kw_only=True):
     after: str = ""
 
 
-def of_ipv6(plan: OverlayPlan) -> OverlayPlan:
+def convert_plan_to_ipv6(plan: OverlayPlan) -> OverlayPlan:
     """Return the plan with its IPv6 subnet and ranges in place of the IPv4 ones, for generating ip6tables rules."""
     return replace(plan, subnet=plan.subnet6, ranges=plan.ranges6, direct_nodes=None, excluded=())
 
 
-def _outer_links(plan: OverlayPlan, underlay: str) -> tuple[str, ...]:
+def _list_inter_node_links(plan: OverlayPlan, underlay: str) -> tuple[str, ...]:
     """Return the links that carry packets to and from containers on other nodes."""
     tunnel = plan.tunnel or underlay
     return (tunnel,) if plan.direct_nodes is None else (underlay, tunnel)
@@ -73,7 +73,7 @@ def filter_rules(plan: OverlayPlan, underlay: str) -> list[str]:
     """Return the rules of `CHAIN` in the filter table."""
     rules = [f"-A {CHAIN} -i {BRIDGE} -o {BRIDGE} -j ACCEPT"]
     for range_ in sorted(plan.ranges):
-        for link in _outer_links(plan, underlay):
+        for link in _list_inter_node_links(plan, underlay):
             rules.append(f"-A {CHAIN} -s {range_} -i {link} -o {BRIDGE} -j ACCEPT")
             rules.append(f"-A {CHAIN} -d {range_} -i {BRIDGE} -o {link} -j ACCEPT")
         if plan.encryption is not Encryption.OFF:
@@ -110,7 +110,7 @@ def input_rules(plan: OverlayPlan, underlay: str) -> list[str]:
 
 def raw_rules(plan: OverlayPlan, underlay: str) -> list[str]:
     """Return the rules of `CHAIN` in the raw table."""
-    links = _outer_links(plan, underlay)
+    links = _list_inter_node_links(plan, underlay)
     return [f"-A {CHAIN} -s {range_} -i {link} -j ACCEPT" for range_ in sorted(plan.ranges) for link in links]
 
 
@@ -129,32 +129,36 @@ def restore_input(saved: str, plan: OverlayPlan, underlay: str) -> str | None:
     """
     present = tables(saved)
     filter_, nat, raw = (present.get(name, []) for name in ("filter", "nat", "raw"))
-    entry = _entry_chain(filter_, plan)
+    entry = _choose_entry_chain(filter_, plan)
     between_nodes = _Chain(
         name=CHAIN, rules=filter_rules(plan, underlay), jump=None if entry is None else f"-A {entry} -j {CHAIN}"
     )
     masquerading = _Chain(name=CHAIN, rules=nat_rules(plan), jump=f"-A POSTROUTING -s {plan.subnet} -j {CHAIN}")
     # The resolver and the probes use IPv4 only.
-    ipv4_only = () if ":" in plan.subnet else (_input(filter_, plan, underlay),)
+    ipv4_only = () if ":" in plan.subnet else (_make_input_chain(filter_, plan, underlay),)
     parts = [
-        *_table_changes("filter", filter_, (between_nodes, _published(filter_, plan, entry), *ipv4_only)),
-        *_table_changes("nat", nat, (masquerading,)),
-        *_table_changes("raw", raw, _raw_chain(raw, plan, underlay)),
+        *_render_table_changes(
+            "filter", filter_, (between_nodes, _make_published_chain(filter_, plan, entry), *ipv4_only)
+        ),
+        *_render_table_changes("nat", nat, (masquerading,)),
+        *_render_table_changes("raw", raw, _make_raw_chain(raw, plan, underlay)),
     ]
     return "\n".join([*parts, ""]) if parts else None
 
 
-def _raw_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> tuple[_Chain, ...]:
+def _make_raw_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> tuple[_Chain, ...]:
     """Return the raw table's chain that bypasses Docker's drop rules.
 
     It is omitted if there are no such rules, because every packet would have to traverse it.
     """
-    if not any(line.endswith(f" ! -i {BRIDGE} -j DROP") for line in have) and f":{CHAIN}" not in _chains(have):
+    if not any(line.endswith(f" ! -i {BRIDGE} -j DROP") for line in have) and f":{CHAIN}" not in _list_chain_names(
+        have
+    ):
         return ()
     return (_Chain(name=CHAIN, rules=raw_rules(plan, underlay), jump=f"-A PREROUTING -d {plan.subnet} -j {CHAIN}"),)
 
 
-def _published(have: Sequence[str], plan: OverlayPlan, entry: str | None) -> _Chain:
+def _make_published_chain(have: Sequence[str], plan: OverlayPlan, entry: str | None) -> _Chain:
     rules = published_rules(plan)
     if f"-A DOCKER {_TO_BRIDGE} -j ACCEPT" in have and any(line.startswith(":FORWARD DROP") for line in have):
         rules.append(f"-A {PUBLISHED} {_TO_BRIDGE} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP")
@@ -162,7 +166,7 @@ def _published(have: Sequence[str], plan: OverlayPlan, entry: str | None) -> _Ch
     return _Chain(name=PUBLISHED, rules=rules, jump=jump, after=f"-A FORWARD -j {_USER_CHAIN}")
 
 
-def _input(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _Chain:
+def _make_input_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _Chain:
     """Return the `INPUT` chain.
 
     It is only jumped to if other rules or the policy may drop packets, because every packet to this machine would
@@ -174,14 +178,16 @@ def _input(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _Chain:
     return _Chain(name=INPUT, rules=input_rules(plan, underlay), jump=jump)
 
 
-def removal_input(saved: str) -> str | None:
+def render_removal_input(saved: str) -> str | None:
     """Return the input for `iptables-restore --noflush` that removes the overlay's rules, or None if there are none."""
     parts = []
     for table, lines in tables(saved).items():
-        own_chains = [name for name in OWN_CHAINS if f":{name}" in _chains(lines)]
+        own_chains = [name for name in OWN_CHAINS if f":{name}" in _list_chain_names(lines)]
         if own_chains:
             delete_jumps = [
-                line.replace("-A", "-D", 1) for line in lines if is_own(line) and not line.startswith(_OWN_RULES)
+                line.replace("-A", "-D", 1)
+                for line in lines
+                if is_overlay_rule(line) and not line.startswith(_OWN_RULES)
             ]
             delete_chains = [f"{action} {name}" for name in own_chains for action in ("-F", "-X")]
             parts += [f"*{table}", *delete_jumps, *delete_chains, "COMMIT"]
@@ -191,7 +197,7 @@ def removal_input(saved: str) -> str | None:
 _OWN_RULES = tuple(f"-A {name} " for name in OWN_CHAINS)
 
 
-def is_own(line: str) -> bool:
+def is_overlay_rule(line: str) -> bool:
     """Return whether a rule is in one of the overlay's own chains, or jumps to one."""
     return line.startswith(_OWN_RULES) or any(_jumps_to(line, name) for name in OWN_CHAINS)
 
@@ -200,25 +206,25 @@ def _jumps_to(line: str, chain: str) -> bool:
     return line.startswith("-A ") and line.endswith(f" -j {chain}")
 
 
-def _entry_chain(lines: Sequence[str], plan: OverlayPlan) -> str | None:
+def _choose_entry_chain(lines: Sequence[str], plan: OverlayPlan) -> str | None:
     """Return the chain from which to jump to the overlay's chain, or None if no filtering is needed."""
-    if f":{_USER_CHAIN}" in _chains(lines):
+    if f":{_USER_CHAIN}" in _list_chain_names(lines):
         return _USER_CHAIN
     dropping = any(line.startswith(":FORWARD DROP") for line in lines)
     return "FORWARD" if dropping or plan.encryption is not Encryption.OFF else None
 
 
-def _table_changes(table: str, have: Sequence[str], chains: Sequence[_Chain]) -> list[str]:
-    lines = [line for chain in chains for line in _changes(have, chain)]
+def _render_table_changes(table: str, have: Sequence[str], chains: Sequence[_Chain]) -> list[str]:
+    lines = [line for chain in chains for line in _render_chain_changes(have, chain)]
     # A chain must exist before a rule jumps to it.
     lines.sort(key=lambda line: not line.startswith(":"))
     return [f"*{table}", *lines, "COMMIT"] if lines else []
 
 
-def _changes(have: Sequence[str], chain: _Chain) -> Iterator[str]:
+def _render_chain_changes(have: Sequence[str], chain: _Chain) -> Iterator[str]:
     jumps = [line for line in have if _jumps_to(line, chain.name)]
     wanted = [] if chain.jump is None else [chain.jump]
-    is_jump_correct = jumps == wanted and not _is_misplaced(have, chain)
+    is_jump_correct = jumps == wanted and not _is_jump_misplaced(have, chain)
     if is_jump_correct and [line for line in have if line.startswith(f"-A {chain.name} ")] == list(chain.rules):
         return
     yield f":{chain.name} - [0:0]"
@@ -226,15 +232,15 @@ def _changes(have: Sequence[str], chain: _Chain) -> Iterator[str]:
     if not is_jump_correct:
         yield from (line.replace("-A", "-D", 1) for line in jumps)
         if chain.jump is not None:
-            yield _insertion(have, chain.jump, chain)
+            yield _render_jump_insertion(have, chain.jump, chain)
 
 
-def _is_misplaced(have: Sequence[str], chain: _Chain) -> bool:
+def _is_jump_misplaced(have: Sequence[str], chain: _Chain) -> bool:
     """Return whether the jump comes before the rule that it should follow."""
     return chain.jump in have and chain.after in have and have.index(chain.jump) < have.index(chain.after)
 
 
-def _insertion(have: Sequence[str], jump: str, chain: _Chain) -> str:
+def _render_jump_insertion(have: Sequence[str], jump: str, chain: _Chain) -> str:
     """Convert the rule `jump` into a command that inserts it at the right position."""
     start = " ".join(jump.split()[:2])
     others = [line for line in have if line.startswith(f"{start} ") and not _jumps_to(line, chain.name)]
@@ -242,7 +248,7 @@ def _insertion(have: Sequence[str], jump: str, chain: _Chain) -> str:
     return jump.replace(start, f"{start.replace('-A', '-I', 1)} {position}", 1)
 
 
-def _chains(lines: Sequence[str]) -> set[str]:
+def _list_chain_names(lines: Sequence[str]) -> set[str]:
     return {line.partition(" ")[0] for line in lines if line.startswith(":")}
 
 

@@ -36,20 +36,22 @@ class Iptables:
         before = {ipv6: rules.known for ipv6, rules in self._engine_rules.items()}
         for ipv6 in (False, True) if wanted.subnet6 else (False,):
             try:
-                saved = await self._with_engine_rules(await self._kernel.saved_rules(ipv6=ipv6), ipv6)
-                text = firewall.restore_input(saved, firewall.of_ipv6(wanted) if ipv6 else wanted, underlay)
+                saved = await self._restore_engine_rules(await self._kernel.dump_iptables(ipv6=ipv6), ipv6)
+                text = firewall.restore_input(
+                    saved, firewall.convert_plan_to_ipv6(wanted) if ipv6 else wanted, underlay
+                )
                 if text is not None:
                     log.info("overlay_rules", chain=firewall.CHAIN, ipv6=ipv6)
                     await self._kernel.restore_rules(text, ipv6=ipv6)
             except OverlayError as error:
                 problems.append(str(error))
             if self._engine_rules[ipv6].lost:
-                problems.append(engine_rules.LOST)
+                problems.append(engine_rules.RULES_LOST_MESSAGE)
         if (known := {ipv6: rules.known for ipv6, rules in self._engine_rules.items()}) != before:
             await self._rule_store.save(known)
         return problems
 
-    async def _with_engine_rules(self, saved: str, ipv6: bool) -> str:
+    async def _restore_engine_rules(self, saved: str, ipv6: bool) -> str:
         """Restore the engine's lost rules if possible, and return the resulting output of iptables-save."""
         known = self._engine_rules[ipv6]
         text = known.restore_input(saved, trio.current_time())
@@ -62,13 +64,13 @@ class Iptables:
             record_problem("engine_rules_not_put_back", str(error))
             return saved
         log.warning("engine_rules_put_back", ipv6=ipv6)
-        saved = await self._kernel.saved_rules(ipv6=ipv6)
+        saved = await self._kernel.dump_iptables(ipv6=ipv6)
         known.restore_input(saved, trio.current_time())
         return saved
 
     async def remove(self, *, ipv6: bool) -> None:
         """Remove the overlay's iptables rules and, with `ipv6`, its ip6tables rules. Raises OverlayError."""
         for family in (False, True) if ipv6 else (False,):
-            text = firewall.removal_input(await self._kernel.saved_rules(ipv6=family))
+            text = firewall.render_removal_input(await self._kernel.dump_iptables(ipv6=family))
             if text is not None:
                 await self._kernel.restore_rules(text, ipv6=family)

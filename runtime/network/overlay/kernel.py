@@ -48,7 +48,7 @@ class Kernel(Protocol):
         """Reconnect containers to the bridge, given their main `pids`, and return how many were reconnected."""
         ...
 
-    async def forward_packets(self, *, ipv6: bool = False) -> None:
+    async def enable_ip_forwarding(self, *, ipv6: bool = False) -> None:
         """Enable IP forwarding, as Docker does."""
         ...
 
@@ -56,7 +56,7 @@ class Kernel(Protocol):
         """Return whether the link drops packets whose replies would leave by another link (rp_filter 1, RFC 3704)."""
         ...
 
-    async def saved_rules(self, *, ipv6: bool = False) -> str:
+    async def dump_iptables(self, *, ipv6: bool = False) -> str:
         """Return the output of iptables-save or, with `ipv6`, of ip6tables-save."""
         ...
 
@@ -101,7 +101,7 @@ class HostKernel:
     async def reattach_containers(self, pids: Iterable[int]) -> int:
         return await trio.to_thread.run_sync(netlink_writer.reattach_containers, tuple(pids))
 
-    async def forward_packets(self, *, ipv6: bool = False) -> None:
+    async def enable_ip_forwarding(self, *, ipv6: bool = False) -> None:
         await trio.to_thread.run_sync(_forward_packets)
         if ipv6:
             await trio.to_thread.run_sync(_forward_packets6)
@@ -109,7 +109,7 @@ class HostKernel:
     async def has_strict_rp_filter(self, link: str) -> bool:
         return await trio.to_thread.run_sync(_has_strict_rp_filter, link)
 
-    async def saved_rules(self, *, ipv6: bool = False) -> str:
+    async def dump_iptables(self, *, ipv6: bool = False) -> str:
         return await commands.run(["ip6tables-save" if ipv6 else "iptables-save"])
 
     async def restore_rules(self, text: str, *, ipv6: bool = False) -> None:
@@ -182,12 +182,12 @@ async def _listen(
             raw.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, group)
         while True:
             await trio.lowlevel.wait_readable(raw)
-            for datagram in _drain(raw):
+            for datagram in _read_queued_datagrams(raw):
                 if datagram is None or is_loss(datagram):
                     on_loss()
 
 
-def _drain(raw: socket.socket) -> Iterator[bytes | None]:
+def _read_queued_datagrams(raw: socket.socket) -> Iterator[bytes | None]:
     """Yield the queued datagrams, and None wherever the kernel dropped some because the queue was full."""
     while True:
         try:

@@ -35,10 +35,10 @@ def load_or_create(folder: Path) -> TunnelKey:
     except (FileNotFoundError, binascii.Error, ValueError):
         raw = b""
     if len(raw) == _KEY_BYTES:
-        return _key(raw)
+        return _make_key_pair(raw)
     raw = bytes(PrivateKey.generate())
     durable.write(path, base64.b64encode(raw))
-    return _key(raw)
+    return _make_key_pair(raw)
 
 
 def forget(folder: Path) -> None:
@@ -46,6 +46,6 @@ def forget(folder: Path) -> None:
     (folder / FILE).unlink(missing_ok=True)
 
 
-def _key(raw: bytes) -> TunnelKey:
+def _make_key_pair(raw: bytes) -> TunnelKey:
     public = bytes(PrivateKey(raw).public_key)
     return TunnelKey(base64.b64encode(raw).decode(), base64.b64encode(public).decode())

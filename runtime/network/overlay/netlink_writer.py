@@ -87,11 +87,11 @@ def _netlink(action: str) -> Iterator[Any]:
 def apply(changes: Iterable[NetlinkChange]) -> None:
     """Apply the changes in order. Adding something that exists, or deleting something that does not, succeeds."""
     for change in changes:
-        with _netlink(_description(change)) as kernel:
+        with _netlink(_describe_change(change)) as kernel:
             _apply_idempotently(kernel, change)
 
 
-def _description(change: NetlinkChange) -> str:
+def _describe_change(change: NetlinkChange) -> str:
     fields = " ".join(str(getattr(change, name)) for name in change.__struct_fields__)
     return f"{type(change).__name__} {fields}"
 
@@ -135,9 +135,9 @@ def _apply(kernel: Any, change: NetlinkChange) -> None:
             kernel.link("set", index=_index(kernel, link), address=mac)
         case AddAddress(link, address):
             bare, _, bits = address.partition("/")
-            fields = {"address": bare, "prefixlen": int(bits), "family": _family(bare)}
+            fields = {"address": bare, "prefixlen": int(bits), "family": _get_address_family(bare)}
             # The address is unique. Checking this (duplicate address detection) never ends on a bridge without ports.
-            flags = {"flags": _IFA_F_NODAD} if _family(bare) == socket.AF_INET6 else {}
+            flags = {"flags": _IFA_F_NODAD} if _get_address_family(bare) == socket.AF_INET6 else {}
             kernel.addr("add", index=_index(kernel, link), **fields, **flags)
         case AddRoute(route):
             kernel.route("replace", **_route(kernel, route))
@@ -145,10 +145,10 @@ def _apply(kernel: Any, change: NetlinkChange) -> None:
             kernel.route("del", **_route(kernel, route))
         case SetNeighbour(link, address, mac):
             index = _index(kernel, link)
-            family = _family(address)
+            family = _get_address_family(address)
             kernel.neigh("replace", family=family, dst=address, lladdr=mac, ifindex=index, state=_NUD_PERMANENT)
         case DeleteNeighbour(link, address):
-            kernel.neigh("del", family=_family(address), dst=address, ifindex=_index(kernel, link))
+            kernel.neigh("del", family=_get_address_family(address), dst=address, ifindex=_index(kernel, link))
         case AddForwarding(link, mac, address):
             index = _index(kernel, link)
             kernel.fdb("replace", ifindex=index, lladdr=mac, dst=address, state=_NUD_PERMANENT, flags=_NTF_SELF)
@@ -165,12 +165,12 @@ def _index(kernel: Any, name: str) -> int:
     return found[0]
 
 
-def _family(address: str) -> socket.AddressFamily:
+def _get_address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def _route(kernel: Any, route: Route) -> dict[str, Any]:
-    family = _family(route.subnet)
+    family = _get_address_family(route.subnet)
     fields: dict[str, Any] = {"family": family, "dst": route.subnet, "proto": ROUTE_PROTOCOL, "table": _MAIN_TABLE}
     if not route.link:
         return {**fields, "type": "unreachable", "priority": _LAST_RESORT}

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from runtime.network.netlink_messages import attributes, messages
+from runtime.network.netlink_messages import parse_attributes, parse_messages
 from runtime.network.overlay.firewall import OWN_CHAINS
 from runtime.network.overlay.kernel_state import ROUTE_PROTOCOL
 from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD
@@ -44,18 +44,18 @@ def has_link_loss(datagram: bytes, name_of: Callable[[int], str | None]) -> bool
 
     `name_of` maps a link index to the link's name, or to None.
     """
-    return any(_is_loss_of_link(kind, body, name_of) for kind, body in messages(datagram))
+    return any(_is_loss_of_link(kind, body, name_of) for kind, body in parse_messages(datagram))
 
 
 def has_rule_loss(datagram: bytes) -> bool:
     """Return whether an nftables datagram reports a change that may have removed the overlay's iptables rules."""
-    return any(_is_loss_of_rule(kind, body) for kind, body in messages(datagram))
+    return any(_is_loss_of_rule(kind, body) for kind, body in parse_messages(datagram))
 
 
 def _is_loss_of_link(kind: int, body: bytes, name_of: Callable[[int], str | None]) -> bool:
     if kind in (_NEW_LINK, _DELETE_LINK) and len(body) >= LINK.size:
         *_, flags, _ = LINK.unpack_from(body)
-        is_of_overlay = _text(body[LINK.size :], LINK_NAME) in LINKS
+        is_of_overlay = _find_text_attribute(body[LINK.size :], LINK_NAME) in LINKS
         return is_of_overlay and (kind == _DELETE_LINK or not flags & LINK_IS_UP)
     if kind == _DELETE_ADDRESS and len(body) >= ADDRESS.size:
         *_, scope, _ = ADDRESS.unpack_from(body)
@@ -72,11 +72,11 @@ def _is_loss_of_rule(kind: int, body: bytes) -> bool:
     fields = body[_NFTABLES_HEADER_BYTES:]
     if kind in (_NEW_CHAIN, _DELETE_CHAIN):
         # A new chain may have the policy DROP, as Docker sets it for FORWARD.
-        return _text(fields, _CHAIN_NAME) in CHAINS
-    return kind == _DELETE_TABLE or (kind == _DELETE_RULE and _text(fields, _CHAIN_OF_RULE) in CHAINS)
+        return _find_text_attribute(fields, _CHAIN_NAME) in CHAINS
+    return kind == _DELETE_TABLE or (kind == _DELETE_RULE and _find_text_attribute(fields, _CHAIN_OF_RULE) in CHAINS)
 
 
-def _text(data: bytes, wanted: int) -> str | None:
+def _find_text_attribute(data: bytes, wanted: int) -> str | None:
     """Return the string attribute of type `wanted`, or None."""
-    text = next((value for kind, value in attributes(data) if kind == wanted), None)
+    text = next((value for kind, value in parse_attributes(data) if kind == wanted), None)
     return None if text is None else text.rstrip(b"\0").decode(errors="replace")

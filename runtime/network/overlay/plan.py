@@ -21,10 +21,10 @@ from msgspec.structs import replace
 
 from consensus.model.network import Encryption, Network, OverlayMode, OverlaySettings
 from consensus.model.node import Node
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.store.state import State
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.ranges import OwnNetwork, overlaps, within
+from runtime.network.overlay.ranges import OwnNetwork, find_overlapping_network, list_networks_within
 
 NETWORK = "hivemind"
 BRIDGE = "hivemind0"
@@ -89,7 +89,7 @@ class Peer(Struct, frozen=True):
 
     @property
     def mac(self) -> str:
-        return mac_of(self.tunnel_address)
+        return derive_mac_address(self.tunnel_address)
 
 
 class OverlayPlan(Struct, frozen=True, kw_only=True):
@@ -153,11 +153,11 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
 
     @property
     def mac(self) -> str:
-        return mac_of(self.tunnel_address)
+        return derive_mac_address(self.tunnel_address)
 
     @property
     def gateway_mac(self) -> str:
-        return mac_of(self.gateway)
+        return derive_mac_address(self.gateway)
 
 
 @lru_cache(_CACHED_SUBNETS)
@@ -180,7 +180,7 @@ def node_addresses(subnet: str) -> tuple[str, str]:
     return gateway(subnet), tunnel_address(subnet)
 
 
-def mac_of(address: str) -> str:
+def derive_mac_address(address: str) -> str:
     octets = ipaddress.IPv4Address(address).packed
     return ":".join([_MAC_PREFIX, *(f"{octet:02x}" for octet in octets)])
 
@@ -204,7 +204,7 @@ def plan(state: State, node_id: str) -> OverlayPlan | None:
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
         if node.id == node_id or node.subnet is None or node.facts.overlay is OverlayMode.OFF:
             continue
-        mismatch = _mismatch(own, node, network.encryption)
+        mismatch = _explain_incompatibility(own, node, network.encryption)
         if mismatch is None:
             both_have_ipv6 = network.ranges6 and own.subnet6 and node.subnet6
             subnet6 = node.subnet6 or "" if both_have_ipv6 else ""
@@ -223,25 +223,25 @@ def plan(state: State, node_id: str) -> OverlayPlan | None:
         ranges6=network.ranges6,
         subnet6=own.subnet6 or "",
     )
-    may_be_direct = tunnelled.tunnel == VXLAN and section_of(state.settings, OverlaySettings).direct
+    may_be_direct = tunnelled.tunnel == VXLAN and read_settings_section(state.settings, OverlaySettings).direct
     return replace(tunnelled, direct_nodes=frozenset()) if may_be_direct else tunnelled
 
 
-def excluding(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayPlan:
+def exclude_own_networks(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayPlan:
     """Return the plan without the routes that would cut this machine off from its own networks.
 
     Raises:
         OverlayError: this node's own subnet overlaps with one of the machine's networks.
     """
-    inside = within(own_networks, plan.ranges)
-    if (network := overlaps(plan.subnet, inside)) is not None:
+    inside = list_networks_within(own_networks, plan.ranges)
+    if (network := find_overlapping_network(plan.subnet, inside)) is not None:
         raise OverlayError(
             f"this node's subnet {plan.subnet} overlaps with {network.subnet}, which this machine has on"
             f" {network.link}: bootstrap a cluster with another --overlay-range"
         )
     peers, problems = [], list(plan.problems)
     for peer in plan.peers:
-        if (network := overlaps(peer.subnet, inside)) is None:
+        if (network := find_overlapping_network(peer.subnet, inside)) is None:
             peers.append(peer)
         else:
             problems.append(
@@ -252,7 +252,7 @@ def excluding(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayP
     return replace(plan, peers=tuple(peers), problems=tuple(problems), excluded=excluded)
 
 
-def behind_nat(plan: OverlayPlan, default_sources: Sequence[str]) -> OverlayPlan:
+def adjust_plan_for_nat(plan: OverlayPlan, default_sources: Sequence[str]) -> OverlayPlan:
     """Adjust the plan for a machine whose advertised address is on none of its interfaces.
 
     Args:
@@ -272,7 +272,7 @@ def without_ipv6(plan: OverlayPlan) -> OverlayPlan:
     return replace(plan, ranges6=(), subnet6="", peers=tuple(replace(peer, subnet6="") for peer in plan.peers))
 
 
-def _mismatch(own: Node, other: Node, encryption: Encryption) -> str | None:
+def _explain_incompatibility(own: Node, other: Node, encryption: Encryption) -> str | None:
     """Return why the two nodes cannot send packets to each other, or None if they can."""
     if encryption is Encryption.OFF:
         if other.facts.overlay is own.facts.overlay:

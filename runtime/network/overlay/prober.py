@@ -19,7 +19,7 @@ from runtime.network.overlay.container_probes import RemoteContainer
 from runtime.network.overlay.direct_probes import DirectProbes
 from runtime.network.overlay.echo import EchoSocket
 from runtime.network.overlay.plan import ECHO_PORT, OverlayPlan, Peer
-from runtime.network.overlay.tunnel_probes import Length, Probe, TunnelProbes
+from runtime.network.overlay.tunnel_probes import Probe, ProbeSize, TunnelProbes
 from runtime.peers.errors import PeerError
 
 log = structlog.get_logger()
@@ -100,7 +100,7 @@ class Prober:
             gateway, tunnel_address = overlay.plan.gateway, overlay.plan.tunnel_address
             try:
                 through_tunnel = EchoSocket(gateway, self._tunnel_probes.record_response)
-                with through_tunnel, EchoSocket(tunnel_address, self._direct_answer_recorder(overlay)) as direct:
+                with through_tunnel, EchoSocket(tunnel_address, self._make_direct_response_handler(overlay)) as direct:
                     await self._run(overlay, through_tunnel, direct, gateway)
             except OSError as error:
                 problem = f"cannot send probes to other nodes from {gateway}:{ECHO_PORT}: {error.strerror}"
@@ -133,19 +133,19 @@ class Prober:
                 self._probe_directly(overlay, direct, mtu)
                 through_tunnel.expire()
                 for peer in self._tunnel_probes.next_round(plan, self._should_answer):
-                    for length in Length:
-                        packet_bytes = mtu if length is Length.FULL else 0
+                    for length in ProbeSize:
+                        packet_bytes = mtu if length is ProbeSize.FULL else 0
                         through_tunnel.probe(peer.gateway, (peer.node_id, length), packet_bytes)
-                await self._discount_slow_daemons(plan)
+                await self._ignore_misses_of_slow_daemons(plan)
                 self._set_tunnel_problems(overlay, self._tunnel_probes.problems(plan, mtu))
             await trio.sleep(self._period_s)
 
-    async def _discount_slow_daemons(self, plan: OverlayPlan) -> None:
+    async def _ignore_misses_of_slow_daemons(self, plan: OverlayPlan) -> None:
         """Discard missed probes for nodes that also fail to respond promptly to a ping outside the overlay.
 
         Probes are handled by the daemons, so a miss says nothing about the tunnel while either daemon is slow.
         """
-        for node_id in self._tunnel_probes.list_silent(plan):
+        for node_id in self._tunnel_probes.list_nodes_with_misses(plan):
             with trio.move_on_after(self._period_s / 3), suppress(PeerError):
                 await self._ping(node_id)
                 continue
@@ -162,7 +162,7 @@ class Prober:
                 self._tunnel_probes.reset(node_id)
             overlay.reconcile_soon()
 
-    def _direct_answer_recorder(self, overlay: LocalOverlay) -> Callable[[str], None]:
+    def _make_direct_response_handler(self, overlay: LocalOverlay) -> Callable[[str], None]:
         def record(node_id: str) -> None:
             before = self._direct_probes.reachable
             self._direct_probes.record_response(node_id)
@@ -177,9 +177,9 @@ class Prober:
             self._container_problems = problems
             overlay.reconcile_soon()
 
-        await container_probes.run(overlay, self._remote_containers, set_problems, self._period_s)
+        await container_probes.run(overlay, self._list_remote_containers, set_problems, self._period_s)
 
-    def _remote_containers(self, plan: OverlayPlan) -> Sequence[RemoteContainer]:
+    def _list_remote_containers(self, plan: OverlayPlan) -> Sequence[RemoteContainer]:
         """Return the containers on nodes that respond through the overlay.
 
         Nodes that do not respond are already reported as a problem.

@@ -31,22 +31,24 @@ class OwnNetwork(Struct, frozen=True, order=True):
     link: str
 
 
-def choose(own: Sequence[OwnNetwork], overlay_range: str | None, service_range: str | None) -> tuple[str, str]:
+def choose_ranges(own: Sequence[OwnNetwork], overlay_range: str | None, service_range: str | None) -> tuple[str, str]:
     """Return the container and service address ranges for a new cluster, choosing any that is None.
 
     Raises:
         OverlayError: a given range contains a network of this machine, or no range is free.
     """
     for name, range_ in (("overlay_range", overlay_range), ("service_range", service_range)):
-        if range_ is not None and (inside := within(own, [range_])):
+        if range_ is not None and (inside := list_networks_within(own, [range_])):
             raise OverlayError(
                 f"{name}: {range_} contains {inside[0].subnet}, a network of this machine ({inside[0].link})"
             )
-    containers = overlay_range or _free("overlay_range", own, (DEFAULT_RANGE, *_OTHERS), service_range)
-    return containers, service_range or _free("service_range", own, (DEFAULT_SERVICE_RANGE, *_OTHERS), containers)
+    containers = overlay_range or _find_free_range("overlay_range", own, (DEFAULT_RANGE, *_OTHERS), service_range)
+    return containers, service_range or _find_free_range(
+        "service_range", own, (DEFAULT_SERVICE_RANGE, *_OTHERS), containers
+    )
 
 
-def within(own: Iterable[OwnNetwork], ranges: Sequence[str]) -> tuple[OwnNetwork, ...]:
+def list_networks_within(own: Iterable[OwnNetwork], ranges: Sequence[str]) -> tuple[OwnNetwork, ...]:
     """Return the machine's networks that lie within any of `ranges`."""
     return tuple(sorted(each for each in own if any(_is_within(each.subnet, range_) for range_ in ranges)))
 
@@ -61,19 +63,19 @@ def _is_within(subnet: str, range_: str) -> bool:
     return IPv4Network(subnet).subnet_of(IPv4Network(range_))
 
 
-def overlaps(subnet: str, own: Iterable[OwnNetwork]) -> OwnNetwork | None:
+def find_overlapping_network(subnet: str, own: Iterable[OwnNetwork]) -> OwnNetwork | None:
     """Return the first of the machine's networks that overlaps `subnet`, or None."""
     return next((each for each in own if IPv4Network(each.subnet).overlaps(IPv4Network(subnet))), None)
 
 
-def _free(name: str, own: Sequence[OwnNetwork], candidates: Iterable[str], taken: str | None) -> str:
-    for candidate in _disjoint(candidates, taken):
-        if overlaps(candidate, own) is None:
+def _find_free_range(name: str, own: Sequence[OwnNetwork], candidates: Iterable[str], taken: str | None) -> str:
+    for candidate in _exclude_overlapping(candidates, taken):
+        if find_overlapping_network(candidate, own) is None:
             return candidate
     raise OverlayError(f"{name}: this machine's networks overlap with all default ranges; set a range that is free")
 
 
-def _disjoint(candidates: Iterable[str], taken: str | None) -> Iterator[str]:
+def _exclude_overlapping(candidates: Iterable[str], taken: str | None) -> Iterator[str]:
     for candidate in candidates:
         if taken is None or not IPv4Network(candidate).overlaps(IPv4Network(taken)):
             yield candidate

@@ -51,19 +51,19 @@ def changes(plan: OverlayPlan, actual: KernelState) -> list[AnyChange]:
     underlay, mtu = underlay_link(actual.links, plan.local_address), planned_mtu(plan, actual.links)
     return [
         *_route_changes(plan, actual, underlay),
-        *tunnels.removals(plan, actual),
+        *tunnels.remove_unused_tunnels(plan, actual),
         *_bridge_changes(plan, actual, mtu),
-        *tunnels.changes(plan, actual, underlay, mtu),
+        *tunnels.compute_tunnel_changes(plan, actual, underlay, mtu),
     ]
 
 
-def adjacent(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
+def list_adjacent_peers(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
     """Return the peers on the same network as this node, with no router or NAT in between. Raises OverlayError."""
     own = [ipaddress.ip_interface(text).network for text in underlay_link(actual.links, plan.local_address).addresses]
-    return tuple(peer for peer in plan.peers if _is_in(own, peer.address))
+    return tuple(peer for peer in plan.peers if _is_address_in_networks(own, peer.address))
 
 
-def _is_in(networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network], address: str) -> bool:
+def _is_address_in_networks(networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network], address: str) -> bool:
     """Return whether `address` is in any of `networks`. False for a host name, which a node may advertise instead."""
     try:
         return any(ipaddress.ip_address(address) in network for network in networks)
@@ -71,18 +71,20 @@ def _is_in(networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network], ad
         return False
 
 
-def unroutable(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
+def list_unroutable_peers(plan: OverlayPlan, actual: KernelState) -> tuple[Peer, ...]:
     """Return the peers that this node cannot reach in host-gw mode, which has no tunnel. Raises OverlayError."""
     if plan.tunnel is not None or plan.mode is not OverlayMode.HOST_GW:
         return ()
-    reachable = adjacent(plan, actual)
+    reachable = list_adjacent_peers(plan, actual)
     return tuple(peer for peer in plan.peers if peer not in reachable)
 
 
-def directly_routed(plan: OverlayPlan, actual: KernelState) -> frozenset[str]:
+def list_directly_routed_nodes(plan: OverlayPlan, actual: KernelState) -> frozenset[str]:
     """Return the ids of the nodes whose containers currently have a direct route. Raises OverlayError."""
     underlay = underlay_link(actual.links, plan.local_address)
-    return frozenset(peer.node_id for peer in plan.peers if _direct(peer, peer.subnet, underlay) in actual.routes)
+    return frozenset(
+        peer.node_id for peer in plan.peers if _make_direct_route(peer, peer.subnet, underlay) in actual.routes
+    )
 
 
 def removal(actual: KernelState) -> list[AnyChange]:
@@ -99,13 +101,13 @@ def _bridge_changes(plan: OverlayPlan, actual: KernelState, mtu: int) -> Iterato
         yield AddBridge(BRIDGE, mtu, plan.gateway_mac)
     elif actual.links[BRIDGE].mac != plan.gateway_mac:
         yield SetMac(BRIDGE, plan.gateway_mac)
-    yield from tunnels.link_settings(actual, BRIDGE, mtu, *plan.bridge_addresses)
+    yield from tunnels.compute_link_changes(actual, BRIDGE, mtu, *plan.bridge_addresses)
 
 
 def _route_changes(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Iterator[AnyChange]:
     wanted = tunnels.rejecting_routes(plan)
     if plan.tunnel is not None:
-        tunnel = tunnels.usable(plan, actual, underlay)
+        tunnel = tunnels.find_usable_tunnel_link(plan, actual, underlay)
         direct = set(_direct_routes(plan, actual, underlay))
         direct_keys = {route.key for route in direct}
         if tunnel is not None and tunnel.up:
@@ -113,7 +115,7 @@ def _route_changes(plan: OverlayPlan, actual: KernelState, underlay: Link) -> It
             wanted |= {route for route in tunnelled if route.key not in direct_keys}
         wanted |= direct
     else:
-        wanted |= {_direct(peer, peer.subnet, underlay) for peer in adjacent(plan, actual)}
+        wanted |= {_make_direct_route(peer, peer.subnet, underlay) for peer in list_adjacent_peers(plan, actual)}
     # Adding a route replaces one with the same key.
     wanted_keys = {route.key for route in wanted}
     for route in sorted(actual.routes - wanted):
@@ -131,11 +133,11 @@ def _direct_routes(plan: OverlayPlan, actual: KernelState, underlay: Link) -> It
     """
     if plan.direct_nodes is None:
         return
-    for peer in adjacent(plan, actual):
-        yield _direct(peer, f"{peer.tunnel_address}/32", underlay)
+    for peer in list_adjacent_peers(plan, actual):
+        yield _make_direct_route(peer, f"{peer.tunnel_address}/32", underlay)
         if peer.node_id in plan.direct_nodes:
-            yield _direct(peer, peer.subnet, underlay)
+            yield _make_direct_route(peer, peer.subnet, underlay)
 
 
-def _direct(peer: Peer, subnet: str, underlay: Link) -> Route:
+def _make_direct_route(peer: Peer, subnet: str, underlay: Link) -> Route:
     return Route(subnet, peer.address, underlay.name, False)

@@ -10,7 +10,7 @@ from runtime.network.overlay.driver import Overlay
 from runtime.node.reporter import NodeReporter
 
 
-def overlay_reporter(
+def make_overlay_reporter(
     node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, overlay: Overlay
 ) -> NodeReporter:
     def due(node: Node) -> ReportOverlay | None:

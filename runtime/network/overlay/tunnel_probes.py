@@ -21,12 +21,12 @@ lost.
 """
 
 
-class Length(enum.Enum):
+class ProbeSize(enum.Enum):
     SHORT = "short"
     FULL = "full"
 
 
-Probe = tuple[str, Length]
+Probe = tuple[str, ProbeSize]
 """The probed node, and the length of the packet."""
 
 
@@ -41,46 +41,48 @@ class TunnelProbes:
 
     def next_round(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
         """Start a round and return the nodes to probe. Unanswered probes of the previous round count as missed."""
-        peers = probed_peers(plan, should_answer)
+        peers = choose_peers_to_probe(plan, should_answer)
         names = {peer.node_id for peer in peers}
         self._tracker.end_round(lambda probe: probe[0] in names)
-        self._tracker.begin_round((name, length) for name in names for length in Length)
+        self._tracker.begin_round((name, length) for name in names for length in ProbeSize)
         return peers
 
     def answering(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
         """Return the probed nodes that responded to their last short probe."""
         return [
-            peer for peer in probed_peers(plan, should_answer) if not self._tracker.missed((peer.node_id, Length.SHORT))
+            peer
+            for peer in choose_peers_to_probe(plan, should_answer)
+            if not self._tracker.missed((peer.node_id, ProbeSize.SHORT))
         ]
 
-    def list_silent(self, plan: OverlayPlan) -> list[str]:
+    def list_nodes_with_misses(self, plan: OverlayPlan) -> list[str]:
         """Return the ids of the nodes that have missed a probe of the previous round."""
         names = (peer.node_id for peer in plan.peers)
-        return [name for name in names if any(self._tracker.missed((name, length)) for length in Length)]
+        return [name for name in names if any(self._tracker.missed((name, length)) for length in ProbeSize)]
 
     def record_response(self, probe: Probe) -> None:
         self._tracker.record_response(probe)
 
     def reset(self, node_id: str) -> None:
         """Clear a node's missed probes, for example because packets to it take another path from now on."""
-        for length in Length:
+        for length in ProbeSize:
             self._tracker.reset((node_id, length))
 
     def problems(self, plan: OverlayPlan, full_bytes: int) -> tuple[str, ...]:
         """Return user-facing messages about unreachable nodes. `full_bytes` is the size of the long probes."""
         problems = []
         for peer in plan.peers:
-            if self._tracker.missed((peer.node_id, Length.SHORT)) >= MAX_MISSES:
-                problems.append(_unreachable(plan, peer))
-            elif self._tracker.missed((peer.node_id, Length.FULL)) >= MAX_MISSES:
+            if self._tracker.missed((peer.node_id, ProbeSize.SHORT)) >= MAX_MISSES:
+                problems.append(_describe_unreachable_peer(plan, peer))
+            elif self._tracker.missed((peer.node_id, ProbeSize.FULL)) >= MAX_MISSES:
                 problems.append(
                     f"packets of {full_bytes} bytes do not reach {peer.node_id} through the overlay:"
-                    f" check the MTU {_between(plan, peer)}"
+                    f" check the MTU {_format_address_pair(plan, peer)}"
                 )
         return tuple(problems)
 
 
-def probed_peers(plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
+def choose_peers_to_probe(plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
     """Return the nodes that this node probes: the next `PROBED_NODES` live nodes in subnet order."""
     own = ipaddress.IPv4Network(plan.subnet)
 
@@ -91,11 +93,11 @@ def probed_peers(plan: OverlayPlan, should_answer: Callable[[str], bool]) -> lis
     return sorted((peer for peer in plan.peers if should_answer(peer.node_id)), key=order)[:PROBED_NODES]
 
 
-def _unreachable(plan: OverlayPlan, peer: Peer) -> str:
+def _describe_unreachable_peer(plan: OverlayPlan, peer: Peer) -> str:
     port = TUNNEL_PORTS.get(plan.tunnel or "")
     cause = f"do packets from {plan.subnet} pass" if port is None else f"is {port}/udp open"
-    return f"{peer.node_id} does not respond through the overlay: {cause} {_between(plan, peer)}?"
+    return f"{peer.node_id} does not respond through the overlay: {cause} {_format_address_pair(plan, peer)}?"
 
 
-def _between(plan: OverlayPlan, peer: Peer) -> str:
+def _format_address_pair(plan: OverlayPlan, peer: Peer) -> str:
     return f"between {plan.address} and {peer.address}"

@@ -37,34 +37,36 @@ from runtime.network.overlay.plan import (
 TUNNELS = (VXLAN, WIREGUARD)
 
 
-def removals(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
+def remove_unused_tunnels(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
     """Yield the changes that delete tunnels that the plan does not use."""
     for name in TUNNELS:
         if name in actual.links and name != plan.tunnel:
             yield DeleteLink(name)
 
 
-def changes(plan: OverlayPlan, actual: KernelState, underlay: Link, mtu: int) -> Iterator[AnyChange]:
+def compute_tunnel_changes(plan: OverlayPlan, actual: KernelState, underlay: Link, mtu: int) -> Iterator[AnyChange]:
     """Yield the changes that set up the plan's tunnel, if it has one."""
     name = plan.tunnel
     if name is None:
         return
-    if usable(plan, actual, underlay) is None:
+    if find_usable_tunnel_link(plan, actual, underlay) is None:
         if name in actual.links:
             yield DeleteLink(name)
         if name == VXLAN:
-            yield AddVxlan(VXLAN, mtu, plan.mac, VXLAN_ID, VXLAN_PORT, plan.local_address, _bound_link(plan, underlay))
+            yield AddVxlan(
+                VXLAN, mtu, plan.mac, VXLAN_ID, VXLAN_PORT, plan.local_address, _choose_vxlan_bind_link(plan, underlay)
+            )
         else:
             yield AddWireguard(WIREGUARD)
         return
-    if name == WIREGUARD and actual.wireguard != (wanted := _wireguard(plan)):
+    if name == WIREGUARD and actual.wireguard != (wanted := _make_wireguard_config(plan)):
         yield ConfigureWireguard(WIREGUARD, WIREGUARD_PORT, tuple(sorted(wanted.peers)))
-    yield from link_settings(actual, name, mtu, f"{plan.tunnel_address}/32")
+    yield from compute_link_changes(actual, name, mtu, f"{plan.tunnel_address}/32")
     if name == VXLAN:
-        yield from _vxlan_entries(plan, actual)
+        yield from _compute_vxlan_entry_changes(plan, actual)
 
 
-def usable(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Link | None:
+def find_usable_tunnel_link(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Link | None:
     """Return the plan's tunnel link if it exists and its immutable properties are right, otherwise None."""
     if plan.tunnel is None:
         return None
@@ -73,11 +75,11 @@ def usable(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Link | Non
         return None
     if plan.tunnel == WIREGUARD:
         return None if actual.wireguard is None else link
-    wanted = VxlanFacts(VXLAN_ID, VXLAN_PORT, plan.local_address, _bound_link(plan, underlay), False)
+    wanted = VxlanFacts(VXLAN_ID, VXLAN_PORT, plan.local_address, _choose_vxlan_bind_link(plan, underlay), False)
     return link if (link.vxlan, link.mac) == (wanted, plan.mac) else None
 
 
-def _bound_link(plan: OverlayPlan, underlay: Link) -> str | None:
+def _choose_vxlan_bind_link(plan: OverlayPlan, underlay: Link) -> str | None:
     """Return the underlay link to bind the VXLAN interface to, or None if the tunnel must fragment.
 
     The kernel limits the MTU of a bound interface to what fits into its underlay link.
@@ -107,7 +109,7 @@ def rejecting_routes(plan: OverlayPlan) -> set[Route]:
     return {Route(range_, "", "", False) for range_ in ranges}
 
 
-def link_settings(actual: KernelState, name: str, mtu: int, *addresses: str) -> Iterator[AnyChange]:
+def compute_link_changes(actual: KernelState, name: str, mtu: int, *addresses: str) -> Iterator[AnyChange]:
     """Yield the changes that bring a link up with this MTU and these addresses."""
     link = actual.links.get(name)
     for address in addresses:
@@ -117,22 +119,22 @@ def link_settings(actual: KernelState, name: str, mtu: int, *addresses: str) -> 
         yield SetLink(name, mtu)
 
 
-def _wireguard(plan: OverlayPlan) -> WireguardFacts:
+def _make_wireguard_config(plan: OverlayPlan) -> WireguardFacts:
     keepalive_s = KEEPALIVE_S if plan.inner_address else 0
     peers = frozenset(
         WireguardPeer(
-            peer.key, f"{_bracketed(peer.address)}:{WIREGUARD_PORT}", tuple(sorted(peer.subnets)), keepalive_s
+            peer.key, f"{_bracket_if_ipv6(peer.address)}:{WIREGUARD_PORT}", tuple(sorted(peer.subnets)), keepalive_s
         )
         for peer in plan.peers
     )
     return WireguardFacts(plan.key, WIREGUARD_PORT, peers)
 
 
-def _bracketed(address: str) -> str:
+def _bracket_if_ipv6(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def _vxlan_entries(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
+def _compute_vxlan_entry_changes(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
     """Yield the changes to the VXLAN interface's neighbour and forwarding entries.
 
     Neighbour entries map the peers' tunnel addresses to their MACs. Forwarding entries map those MACs to the peers'

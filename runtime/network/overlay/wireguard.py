@@ -32,10 +32,10 @@ _SESSION_S = 180
 
 async def capability() -> Capability:
     """Detect whether this machine supports WireGuard. Temporarily adds an interface to test the kernel."""
-    return await trio.to_thread.run_sync(_capability)
+    return await trio.to_thread.run_sync(_detect_capability)
 
 
-def _capability() -> Capability:
+def _detect_capability() -> Capability:
     in_kernel = _is_in_kernel()
     missing = [] if shutil.which(_TOOL) else [f"the command {_TOOL} (package wireguard-tools)"]
     if not in_kernel and shutil.which(_USERSPACE) is None:
@@ -89,21 +89,21 @@ async def _start_userspace(name: str) -> None:
 
 async def configure(change: ConfigureWireguard, key: TunnelKey) -> None:
     """Configure the interface without interrupting the sessions of remaining peers. Raises OverlayError."""
-    await _wg(["syncconf", change.link, "/dev/stdin"], configuration(change, key))
+    await _run_wg(["syncconf", change.link, "/dev/stdin"], render_configuration(change, key))
 
 
 async def read(name: str, configured: Mapping[str, str]) -> WireguardFacts | None:
-    """Read the interface's configuration (see `parsed`), or return None if it is missing or not WireGuard.
+    """Read the interface's configuration (see `parse_wg_dump`), or return None if it is missing or not WireGuard.
 
     Raises OverlayError if `wg` is not available.
     """
     try:
-        return parsed(await _wg(["show", name, "dump"]), configured, time.time())
+        return parse_wg_dump(await _run_wg(["show", name, "dump"]), configured, time.time())
     except commands.CommandFailed:
         return None
 
 
-def configuration(change: ConfigureWireguard, key: TunnelKey) -> str:
+def render_configuration(change: ConfigureWireguard, key: TunnelKey) -> str:
     """Render the configuration that `wg syncconf` reads."""
     lines = ["[Interface]", f"PrivateKey = {key.private}", f"ListenPort = {change.port}"]
     for peer in change.peers:
@@ -112,7 +112,7 @@ def configuration(change: ConfigureWireguard, key: TunnelKey) -> str:
     return "\n".join([*lines, ""])
 
 
-def parsed(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardFacts:
+def parse_wg_dump(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardFacts:
     """Parse the output of `wg show … dump`: a line for the interface, and then one per peer, in columns.
 
     WireGuard replaces a peer's endpoint with the source of its packets, whose port NAT may have changed. That needs no
@@ -131,6 +131,6 @@ def parsed(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardF
     return WireguardFacts(public_key, int(port), frozenset(peers))
 
 
-async def _wg(arguments: Sequence[str], stdin: str = "") -> str:
+async def _run_wg(arguments: Sequence[str], stdin: str = "") -> str:
     """Run `wg` and return its output. Raises the errors of `commands.run`."""
     return await commands.run([_TOOL, *arguments], stdin, name=f"{_TOOL} {arguments[0]}")

@@ -100,14 +100,14 @@ def write_archive(
 @contextmanager
 def require_same_directory(root: Path) -> Iterator[None]:
     """Raise ArchiveError if `root` is deleted or replaced during the block."""
-    inode = _inode(root)
+    inode = _get_device_and_inode(root)
     yield
-    if inode is None or _inode(root) != inode:
+    if inode is None or _get_device_and_inode(root) != inode:
         # Its files were skipped like others that were deleted meanwhile, so the archive may even be empty.
         raise ArchiveError("the directory was deleted while it was read")
 
 
-def _inode(root: Path) -> tuple[int, int] | None:
+def _get_device_and_inode(root: Path) -> tuple[int, int] | None:
     try:
         status = root.stat()
     except FileNotFoundError:

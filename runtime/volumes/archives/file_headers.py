@@ -19,7 +19,7 @@ _CONSTANT_SUM = sum(_END) + sum(b" " * 8)
 _RECORDS = re.compile(rb"(?:\d+ mtime=(\d+\.(\d{9}))\n)?(?:\d+ path=(.+)\n)?", re.DOTALL)
 
 
-def _encode_block(name: bytes, mode: int, uid: int, gid: int, size: int, mtime_s: int, kind: bytes) -> bytes:
+def _encode_header_block(name: bytes, mode: int, uid: int, gid: int, size: int, mtime_s: int, kind: bytes) -> bytes:
     numbers = b"%07o\0%07o\0%07o\0%011o\0%011o\0" % (mode, uid, gid, size, mtime_s)
     checksum = sum(name + numbers + kind, _CONSTANT_SUM)
     return b"%s%s%06o\0 %s%s" % (name.ljust(tarfile.LENGTH_NAME, b"\0"), numbers, checksum, kind, _END)
@@ -27,10 +27,10 @@ def _encode_block(name: bytes, mode: int, uid: int, gid: int, size: int, mtime_s
 
 @lru_cache(maxsize=256)
 def _encode_pax_block(size: int) -> bytes:
-    return _encode_block(b"././@PaxHeader", 0, 0, 0, size, 0, tarfile.XHDTYPE)
+    return _encode_header_block(b"././@PaxHeader", 0, 0, 0, size, 0, tarfile.XHDTYPE)
 
 
-def _encode_record(text: bytes) -> bytes:
+def _encode_pax_record(text: bytes) -> bytes:
     """Encode a PAX record. Its length prefix includes the prefix's own digits."""
     size = len(text) + 2
     return b"%d %s\n" % (size + len(str(size + len(str(size)))), text)
@@ -41,11 +41,11 @@ def encode_file_headers(name: str, mode: int, uid: int, gid: int, size: int, mti
     mtime_s, fraction_ns = divmod(mtime_ns, 10**9)
     if (mode | uid | gid) >> 21 or (size | mtime_s) >> 33 or not name.isprintable():
         return None
-    records = _encode_record(b"mtime=%d.%09d" % (mtime_s, fraction_ns)) if fraction_ns else b""
+    records = _encode_pax_record(b"mtime=%d.%09d" % (mtime_s, fraction_ns)) if fraction_ns else b""
     if len(name) > tarfile.LENGTH_NAME or not name.isascii():
-        records += _encode_record(b"path=" + name.encode())
+        records += _encode_pax_record(b"path=" + name.encode())
     short = name.encode("ascii", "replace")[: tarfile.LENGTH_NAME]
-    block = _encode_block(short, mode, uid, gid, size, mtime_s, tarfile.REGTYPE)
+    block = _encode_header_block(short, mode, uid, gid, size, mtime_s, tarfile.REGTYPE)
     return _encode_pax_block(len(records)) + records + bytes(-len(records) % _BLOCK) + block if records else block
 
 

@@ -62,7 +62,7 @@ def derive_key(passphrase: bytes, salt: bytes) -> Key:
         raise KeyUnavailable(str(error)) from error
 
 
-class Sealer:
+class StreamEncryptor:
     """Encrypts a stream of bytes. With a passphrase, the constructor derives a key."""
 
     def __init__(self, passphrase: bytes | Key) -> None:
@@ -100,7 +100,7 @@ def decrypt_chunks(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes
     Raises SealBroken, or KeyUnavailable if a key must be derived from a passphrase and cannot be.
     """
     with _translate_errors():
-        _, state, (piece, tag) = _open_start(sealed, passphrase)
+        _, state, (piece, tag) = _decrypt_first_chunk(sealed, passphrase)
         while True:
             if piece:
                 yield piece
@@ -111,13 +111,13 @@ def decrypt_chunks(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes
         raise SealBroken(_TRUNCATED_MESSAGE)
 
 
-def find_key(sealed: IO[bytes], passphrase: bytes) -> Key:
+def find_decryption_key(sealed: IO[bytes], passphrase: bytes) -> Key:
     """Return the key that decrypts the start of an archive. Arguments and errors are as in `decrypt_chunks`."""
     with _translate_errors():
-        return _open_start(sealed, passphrase)[0]
+        return _decrypt_first_chunk(sealed, passphrase)[0]
 
 
-def _open_start(sealed: IO[bytes], passphrase: bytes | Key) -> tuple[Key, _State, tuple[bytes, int]]:
+def _decrypt_first_chunk(sealed: IO[bytes], passphrase: bytes | Key) -> tuple[Key, _State, tuple[bytes, int]]:
     """Decrypt the first chunk. Return the key, the stream state, and the chunk with its tag."""
     salt, header = read_exactly(sealed, SALT_BYTES), read_exactly(sealed, _HEADER_BYTES)
     if len(header) < _HEADER_BYTES:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import IO, Self, cast
 
-from runtime.tar_headers import BoundedMember
+from runtime.tar_headers import SizeLimitedTarInfo
 from runtime.volumes.archives import file_headers
 from runtime.volumes.archives.attributes import set_attributes
 from runtime.volumes.archives.tar_writer import XATTR_PAX_PREFIX
@@ -66,7 +66,7 @@ class _ForwardReader:
             pass
 
 
-class _StrictMember(BoundedMember):
+class _StrictMember(SizeLimitedTarInfo):
     """A TarInfo that accepts only a zero block as the end of an archive.
 
     By default, tarfile also treats a missing or damaged header as the end.
@@ -106,7 +106,7 @@ class TarReader(tarfile.TarFile):
             self.members.clear()  # type: ignore[attr-defined]
             yield member
 
-    def check_end(self) -> None:
+    def check_no_trailing_data(self) -> None:
         """Read to the end of the stream, and raise `tarfile.ReadError` if data follows the tar.
 
         tarfile stops before the very end, where the checksum of a compressed archive is.
@@ -150,8 +150,8 @@ def extract_all(root: str, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], 
         extraction = _Extraction(tar, root, postponed)
         for member in filter(admit, tar.read_members()):
             extraction.add(member)
-        tar.check_end()
-        extraction.finish_folders()
+        tar.check_no_trailing_data()
+        extraction.apply_directory_metadata()
 
 
 class _Extraction:
@@ -171,15 +171,24 @@ class _Extraction:
     def add(self, member: tarfile.TarInfo) -> None:
         name = member.name = member.name.lstrip("/")
         path = f"{self._top}/{name}"
-        if member.isreg() and member.sparse is None and self._is_in_folder(name) and self._create_file(path, member):
+        if (
+            member.isreg()
+            and member.sparse is None
+            and self._is_in_verified_directory(name)
+            and self._create_file(path, member)
+        ):
             return
         first = os.path.join(self._top, member.linkname)
         # For a hard link to a symbolic link, tarfile would follow the symbolic link and set the owner of its target.
-        is_second_name = member.islnk() and self._is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
-        if not self._is_inside(name) or (member.islnk() and not (is_second_name or self._is_inside(member.linkname))):
+        is_second_name = (
+            member.islnk() and self._is_inside_root(os.path.dirname(member.linkname)) and os.path.islink(first)
+        )
+        if not self._is_inside_root(name) or (
+            member.islnk() and not (is_second_name or self._is_inside_root(member.linkname))
+        ):
             raise UnsafeMember(f"{name!r} points outside the volume")
         # tarfile would write into a device or a pipe, and set the modes of directories through a changed link.
-        if not member.isdir() and _find_type(path) not in (None, stat.S_IFREG, stat.S_IFDIR):
+        if not member.isdir() and _get_file_type(path) not in (None, stat.S_IFREG, stat.S_IFDIR):
             raise UnsafeMember(f"{name!r} would replace a link or a special file of the same archive")
         if is_second_name:
             os.link(first, path, follow_symlinks=False)
@@ -188,13 +197,13 @@ class _Extraction:
         if not member.isdir():
             # tarfile leaves out attributes, nanoseconds, and the time of a symbolic link.
             _set_attributes(path, member)
-            os.utime(path, ns=(find_time_ns(member),) * 2, follow_symlinks=False)
-        elif _find_type(path) == stat.S_IFDIR:
-            self._leave_folders(name)
+            os.utime(path, ns=(get_member_mtime_ns(member),) * 2, follow_symlinks=False)
+        elif _get_file_type(path) == stat.S_IFDIR:
+            self._queue_directory_metadata(name)
             self._folders[name] = member
 
-    def finish_folders(self) -> None:
-        self._leave_folders("")
+    def apply_directory_metadata(self) -> None:
+        self._queue_directory_metadata("")
         self._postponed.seek(0)
         for line in self._postponed:
             member = tarfile.TarInfo()
@@ -202,7 +211,7 @@ class _Extraction:
                 setattr(member, field, value)
             self._set_metadata(f"{self._top}/{member.name}", member)
 
-    def _leave_folders(self, name: str) -> None:
+    def _queue_directory_metadata(self, name: str) -> None:
         """Queue the metadata of the open directories that do not contain `name`.
 
         Each directory is queued before its parent, because the parent's mode may forbid access to it.
@@ -211,14 +220,14 @@ class _Extraction:
             _, member = self._folders.popitem()
             self._postponed.write(json.dumps([getattr(member, field) for field in _FOLDER_FIELDS]).encode() + b"\n")
 
-    def _is_in_folder(self, name: str) -> bool:
+    def _is_in_verified_directory(self, name: str) -> bool:
         folder, _, last = name.rpartition("/")
         return folder in self._folders and last not in ("", ".", "..")
 
-    def _is_inside(self, name: str) -> bool:
+    def _is_inside_root(self, name: str) -> bool:
         place = os.path.join(self._top, name)
         # Fast path: `realpath` checks every directory on the way, which takes minutes at a thousand levels.
-        if not name.startswith("/") and self._is_in_folder(name) and not os.path.islink(place):
+        if not name.startswith("/") and self._is_in_verified_directory(name) and not os.path.islink(place):
             return True
         return os.path.commonpath([os.path.realpath(place), self._top]) == self._top
 
@@ -239,7 +248,7 @@ class _Extraction:
         return True
 
     def _set_metadata(self, path: str, member: tarfile.TarInfo, descriptor: int | None = None) -> None:
-        file, time_ns = path if descriptor is None else descriptor, find_time_ns(member)
+        file, time_ns = path if descriptor is None else descriptor, get_member_mtime_ns(member)
         # As in tarfile, a file system without owners or modes does not fail the extraction.
         with suppress(OSError):
             if os.geteuid() == 0:
@@ -262,13 +271,13 @@ def _set_attributes(path: str, member: tarfile.TarInfo) -> None:
     set_attributes(path, given)
 
 
-def find_time_ns(member: tarfile.TarInfo) -> int:
+def get_member_mtime_ns(member: tarfile.TarInfo) -> int:
     if exact := _TIME.fullmatch(member.pax_headers.get("mtime", "")):
         return int(exact[1] + exact[2].ljust(9, "0"))
     return int(member.mtime * 10**9)
 
 
-def _find_type(path: str) -> int | None:
+def _get_file_type(path: str) -> int | None:
     try:
         return stat.S_IFMT(os.lstat(path).st_mode)
     except FileNotFoundError:

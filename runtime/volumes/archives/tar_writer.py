@@ -63,7 +63,7 @@ class FileReader:
         return data.ljust(size, b"\0")
 
 
-class OpenFolder:
+class SymlinkSafePaths:
     """Returns paths below `root` that pass through no symbolic link. Each path is valid until the next call.
 
     This is needed because a container could replace an already listed directory with a link to the host's files.
@@ -121,7 +121,7 @@ class TreeWalker(ABC):
         self.files = 0
         self._is_excluded = is_excluded
         self._root = root
-        self._folder = OpenFolder(root)
+        self._folder = SymlinkSafePaths(root)
         self._shrunk: list[str] = []
 
     @abstractmethod
@@ -147,7 +147,7 @@ class TreeWalker(ABC):
                     raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
                 if below:
                     waiting.append(self._list_paths(name, below))
-        return self._describe_shrunk()
+        return self._describe_shrunk_files()
 
     def _list_paths(self, parent: str, names: list[str]) -> Iterator[str]:
         if self._is_excluded is not None:
@@ -158,7 +158,7 @@ class TreeWalker(ABC):
         """Yield the directory entries to visit. Each entry's subtree is visited before the next entry is requested."""
         return iter(names)
 
-    def _describe_shrunk(self) -> str:
+    def _describe_shrunk_files(self) -> str:
         if not self._shrunk:
             return ""
         names = ", ".join(repr(name.removeprefix("./")) for name in self._shrunk[:_MAX_NAMED_FILES])
@@ -213,7 +213,7 @@ class TarWriter(TreeWalker):
         """Write the tar, and return the warning from `walk`. Errors from `walk` and `write` are propagated."""
         if warning := self.walk():
             # A pax header needs a member, and all readers accept a repeated directory.
-            top = _describe(".", os.stat(self._root), attributes(self._root))
+            top = _tarinfo_from_stat(".", os.stat(self._root), attributes(self._root))
             top.pax_headers = {**top.pax_headers, "comment": WARNING_PREFIX + warning}
             self._write(encode_member(top))
         self._write(bytes(2 * tarfile.BLOCKSIZE))
@@ -228,17 +228,21 @@ class TarWriter(TreeWalker):
         if first == name and descriptor is not None and stat.S_ISREG(status.st_mode):
             self._add_contents(name, descriptor, status, given)
         else:
-            member = _describe(name, status, given)
+            member = _tarinfo_from_stat(name, status, given)
             member.type, member.linkname = (member.type, target) if first == name else (tarfile.LNKTYPE, first)
             self._write(encode_member(member))
 
     def _add_contents(self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]) -> None:
         if parts := find_data_regions(descriptor, status):
             self._sparse_files += 1
-            self._write(encode_sparse(_describe(name, status, given), parts, status.st_size, self._sparse_files))
+            self._write(
+                encode_sparse_headers(
+                    _tarinfo_from_stat(name, status, given), parts, status.st_size, self._sparse_files
+                )
+            )
         else:
             parts = [(0, status.st_size)]
-            self._write(_encode_file(name, status, given))
+            self._write(_encode_regular_file_headers(name, status, given))
         stored_bytes = sum(size for _, size in parts)
         file = FileReader(descriptor)
         self._add_data(name, file, status, parts)
@@ -263,15 +267,15 @@ def _open_unfollowed(path: str) -> int:
         raise
 
 
-def _describe(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> tarfile.TarInfo:
+def _tarinfo_from_stat(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> tarfile.TarInfo:
     numbers = translate_mode(status.st_mode), status.st_uid, status.st_gid
-    member = describe_member(name, stat.S_IFMT(status.st_mode), numbers, status.st_mtime_ns, given)
+    member = build_tarinfo(name, stat.S_IFMT(status.st_mode), numbers, status.st_mtime_ns, given)
     if sys.platform != "win32" and (member.ischr() or member.isblk()):
         member.devmajor, member.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
     return member
 
 
-def describe_member(
+def build_tarinfo(
     name: str, kind: int, numbers: tuple[int, int, int], mtime_ns: int, given: Mapping[str, bytes]
 ) -> tarfile.TarInfo:
     """Return a tar header with the mode, uid and gid in `numbers`.
@@ -299,11 +303,11 @@ def encode_member(member: tarfile.TarInfo) -> bytes:
     return member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
 
 
-def _encode_file(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> bytes:
+def _encode_regular_file_headers(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> bytes:
     numbers = translate_mode(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime_ns
     if not given and (headers := encode_file_headers(name, *numbers)) is not None:
         return headers
-    member = _describe(name, status, given)
+    member = _tarinfo_from_stat(name, status, given)
     member.size = status.st_size
     return encode_member(member)
 
@@ -336,7 +340,7 @@ def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
     yield size, 0
 
 
-def encode_sparse(member: tarfile.TarInfo, parts: DataRegions, size: int, number: int) -> bytes:
+def encode_sparse_headers(member: tarfile.TarInfo, parts: DataRegions, size: int, number: int) -> bytes:
     """Return the headers and the map of a file with holes, in version 1.0 of GNU tar's format."""
     layout = "".join([f"{len(parts)}\n", *(f"{start}\n{length}\n" for start, length in parts)]).encode()
     layout += bytes(-len(layout) % tarfile.BLOCKSIZE)

@@ -55,7 +55,7 @@ def read_preset(name: str) -> str:
     return (files(__package__) / "presets" / f"{name}.sh").read_text()
 
 
-def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
+def build_preset_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
     """Return the environment variables that a preset needs in addition to the container's own.
 
     Only Redis needs any. Its image is not configured through variables, and the server overwrites its command line, so
@@ -64,7 +64,7 @@ def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
     if preset != "redis":
         return {}
     given = [*(spec.entrypoint or ()), *(spec.command or ()), *(spec.args or ())]
-    words, found = _split_scripts(given), {}
+    words, found = _split_into_shell_words(given), {}
     for word, value in zip(words, [*words[1:], ""], strict=False):
         if word == "--port" and value.isdecimal():
             found["PORT"] = value
@@ -79,7 +79,7 @@ def build_environment(preset: str | None, spec: WorkloadSpec) -> dict[str, str]:
     return {f"HIVEMIND_REDIS_{name}": value for name, value in found.items()}
 
 
-def _split_scripts(command: Sequence[str]) -> list[str]:
+def _split_into_shell_words(command: Sequence[str]) -> list[str]:
     """Split `command` into words, also splitting ``sh -c`` scripts and combined options such as ``--port 80``."""
     words: list[str] = []
     for before, word in zip(["", *command], command, strict=False):

@@ -39,9 +39,9 @@ class DirectoryStore:
 
     async def stored(self) -> list[StoredBackup]:
         with self._store_errors():
-            return await trio.to_thread.run_sync(self._stored)
+            return await trio.to_thread.run_sync(self._list_stored_sync)
 
-    def _stored(self) -> list[StoredBackup]:
+    def _list_stored_sync(self) -> list[StoredBackup]:
         self._check_root()
         if not self._folder.is_dir():
             return []
@@ -59,7 +59,7 @@ class DirectoryStore:
             return [
                 StoredBackup(f"{folder}/{each.name}", each.size_bytes)
                 for folder in self._list_folders()
-                for each in self.open_folder(folder)._stored()
+                for each in self.open_folder(folder)._list_stored_sync()
             ]
 
         with self._store_errors():
@@ -146,7 +146,7 @@ class DirectoryStore:
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        with self._read_errors():
+        with self._translate_read_errors():
             file = await trio.to_thread.run_sync((self._folder / name).open, "rb")
         with file:
             async with aclosing(self._read_chunks(file)) as pieces:
@@ -160,11 +160,11 @@ class DirectoryStore:
                 file.seek(start)
                 return file.read(size)
 
-        with self._read_errors():
+        with self._translate_read_errors():
             return await trio.to_thread.run_sync(read)
 
     async def _read_chunks(self, file: BinaryIO) -> AsyncGenerator[bytes, None]:
-        with self._read_errors():
+        with self._translate_read_errors():
             while piece := await trio.to_thread.run_sync(file.read, _CHUNK_BYTES):
                 yield piece
 
@@ -173,7 +173,7 @@ class DirectoryStore:
             raise StoreError(f"there is no directory {self._root} on the node")
 
     @contextmanager
-    def _read_errors(self) -> Iterator[None]:
+    def _translate_read_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:

@@ -36,11 +36,11 @@ def inspect_mysql_dump(output: Iterable[bytes]) -> tuple[int, dict[str, str]]:
                 definers.add(owner[1])
                 has_programs |= owner[2] in (b"TRIGGER", b"FUNCTION")
     return size_bytes, {
-        "HIVEMIND_DUMP_DATABASES": _join(databases),
-        "HIVEMIND_DUMP_DEFINERS": _join(definers),
+        "HIVEMIND_DUMP_DATABASES": _join_names_for_env(databases),
+        "HIVEMIND_DUMP_DEFINERS": _join_names_for_env(definers),
         "HIVEMIND_DUMP_PROGRAMS": "yes" if has_programs else "",
     }
 
 
-def _join(names: set[bytes]) -> str:
+def _join_names_for_env(names: set[bytes]) -> str:
     return b"\n".join(sorted(names)[:_MAX_NAMES]).decode(errors="replace").replace("\0", "")

@@ -14,8 +14,8 @@ from msgspec import Struct
 from consensus.commands import EndDumpLoad
 from consensus.model.backup import BackupSpec, Dump
 from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
-from consensus.queries.backups.dumps import add_loader, list_replicas
-from consensus.queries.backups.undo import can_undo, describe_retention
+from consensus.queries.backups.dumps import add_dump_loader, list_replicas
+from consensus.queries.backups.undo import describe_retention, supports_undo
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
@@ -100,11 +100,11 @@ class DumpRestores:
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow_loads)
+            nursery.start_soon(self._watch_recorded_loads)
             async for work in self._receive:
                 nursery.start_soon(work)
 
-    async def _follow_loads(self) -> None:
+    async def _watch_recorded_loads(self) -> None:
         await self._caught_up()
         async with trio.open_nursery() as nursery:
             workers, node_id = Workers(nursery), self._provider.node_id
@@ -113,13 +113,16 @@ class DumpRestores:
                 loads = [(each, each.load) for each in copies.values() if each.load and each.node_id == node_id]
                 workers.update(
                     {
-                        (copy.engine_name, load): (f"volume {copy.volume}", partial(self._take_over, copy, load))
+                        (copy.engine_name, load): (
+                            f"volume {copy.volume}",
+                            partial(self._recover_orphaned_load, copy, load),
+                        )
                         for copy, load in loads
                     }
                 )
                 await self._fsm.wait_for_change(live_copies=copies)
 
-    async def _take_over(self, copy: LiveCopy, load: DumpLoad) -> None:
+    async def _recover_orphaned_load(self, copy: LiveCopy, load: DumpLoad) -> None:
         """Finish a recorded load that no restore in this daemon is handling, such as one left by a crash.
 
         This task is cancelled when the load leaves the cluster state.
@@ -127,7 +130,7 @@ class DumpRestores:
         while True:
             if not self._commands.is_reserved(copy.volume):
                 with self._commands.reserve(copy.volume):
-                    if await self._end_failed(copy.volume, copy.engine_name, load):
+                    if await self._recover_from_failed_load(copy.volume, copy.engine_name, load):
                         return
             await trio.sleep(_RETRY_S)
 
@@ -159,7 +162,7 @@ class DumpRestores:
     async def _restore(self, request: RestoreDumpRequest) -> LoadedDump:
         schedule, name = request.schedule, request.backup
         spec, parsed, stderr = self._backups.find_spec(schedule), parse_name(name), StderrTail()
-        spec = spec if parsed is None else add_loader(self._fsm.state, spec, parsed.dump)
+        spec = spec if parsed is None else add_dump_loader(self._fsm.state, spec, parsed.dump)
         if parsed is None or spec.dump is None or parsed.dump != spec.dump.kind:
             raise DumpFailed(f"the commands of schedule {schedule!r} differ from those that created {name!r}")
         progress = _Progress()
@@ -176,8 +179,8 @@ class DumpRestores:
                 failure = error
             if progress.load is None:
                 raise failure
-            await self._end_failed(request.volume, progress.engine_name, progress.load)
-        raise type(failure)(f"{failure}. {self._describe_aftermath(request.volume, progress)}") from failure
+            await self._recover_from_failed_load(request.volume, progress.engine_name, progress.load)
+        raise type(failure)(f"{failure}. {self._describe_data_after_failure(request.volume, progress)}") from failure
 
     async def _load(
         self, request: RestoreDumpRequest, spec: BackupSpec, stderr: StderrTail, progress: _Progress
@@ -197,14 +200,14 @@ class DumpRestores:
         async with self._backups.read(schedule, name) as pieces:
             # Start a new data lineage (history of the volume's data), so that the last backup from before the restore
             # does not expire.
-            await self._provider.renew(volume, found, load if can_undo(self._fsm.state) else None)
+            await self._provider.renew(volume, found, load if supports_undo(self._fsm.state) else None)
             progress.load, progress.engine_name = load, found.name
             async with aclosing(iterate_in_thread(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
                 await self._commands.load(self._commands.check(spec, task), task, output, size_bytes, stderr)
         # A restore that has succeeded must not be rolled back because of its timeout.
         with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
-            await self._end(volume, found.name, is_whole=True)
-        self._require_ended(volume, found.name)
+            await self._record_load_end(volume, found.name, is_whole=True)
+        self._require_load_end_recorded(volume, found.name)
         return LoadedDump(size_bytes, 0, ". ".join([remark, *(f"Note that {each}" for each in stderr.warnings)]))
 
     async def _find_data(self, volume: str) -> VolumeState:
@@ -225,12 +228,12 @@ class DumpRestores:
         undo_id, state = await self._data.keep(request.volume, f"the restore of {request.backup}"), self._fsm.state
         return undo_id, f"The previous data is kept {describe_retention(state, state.volumes[request.volume])}"
 
-    def _require_ended(self, volume: str, engine_name: str) -> None:
+    def _require_load_end_recorded(self, volume: str, engine_name: str) -> None:
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
         if copy is None or copy.engine_name != engine_name or copy.load is not None:
             raise DumpFailed("the cluster has not recorded the end of the restore")
 
-    async def _end_failed(self, volume: str, engine_name: str, load: DumpLoad) -> bool:
+    async def _recover_from_failed_load(self, volume: str, engine_name: str, load: DumpLoad) -> bool:
         """Make the database consistent after a failed load. Return False if this must be retried."""
         if load.preset and (load.is_atomic or not load.undo_id):
             stderr = StderrTail()
@@ -245,17 +248,17 @@ class DumpRestores:
                 if load.is_atomic and list_replicas(self._fsm.state, volume, load.app):
                     return False
         with trio.move_on_after(_REPORT_S):
-            await self._end(volume, engine_name, is_whole=load.is_atomic)
+            await self._record_load_end(volume, engine_name, is_whole=load.is_atomic)
             return True
         return False
 
-    async def _end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
-        if can_undo(self._fsm.state):
+    async def _record_load_end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
+        if supports_undo(self._fsm.state):
             await retry_until_committed(
                 self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole)
             )
 
-    def _describe_aftermath(self, volume: str, progress: _Progress) -> str:
+    def _describe_data_after_failure(self, volume: str, progress: _Progress) -> str:
         """Describe the state in which a failed load has left the data."""
         assert progress.load is not None
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)

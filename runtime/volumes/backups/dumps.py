@@ -15,7 +15,7 @@ import trio
 
 from consensus.model.backup import BackupSpec, Dump
 from consensus.model.task import Task, TaskState
-from consensus.queries.backups.dumps import explain_unapproved, list_replicas
+from consensus.queries.backups.dumps import explain_unapproved_dump, list_replicas
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.store.state import State
 from runtime.container_access import ExecStream
@@ -25,8 +25,8 @@ from runtime.volumes.archives.archive import CHUNK_BYTES
 from runtime.volumes.archives.tar_writer import WARNING_PREFIX
 from runtime.volumes.backups.commands import (
     build_dump_command,
-    build_environment,
     build_preset_command,
+    build_preset_environment,
     build_restore_command,
 )
 from runtime.volumes.backups.dump_format import DumpPacker
@@ -53,7 +53,7 @@ class StderrTail:
         *lines, self._line = (line[:_TAIL_BYTES] for line in (self._line + data).split(b"\n"))
         for line in lines:
             if line.startswith(WARNING_PREFIX.encode()) and len(self.warnings) < _MAX_LINES:
-                self.warnings.append(_flatten(line).removeprefix(WARNING_PREFIX))
+                self.warnings.append(_to_single_line(line).removeprefix(WARNING_PREFIX))
             elif _ERROR.search(line) and len(self._errors) < _MAX_LINES:
                 self._errors.append(line[: _TAIL_BYTES // _MAX_LINES])
 
@@ -64,11 +64,11 @@ class StderrTail:
         collected error lines are used instead.
         """
         has_all = all(line in self._tail for line in self._errors)
-        text = _flatten(self._tail if has_all else b"\n".join(self._errors))
+        text = _to_single_line(self._tail if has_all else b"\n".join(self._errors))
         return f"{error}: {text}" if text else error
 
 
-def _flatten(output: bytes) -> str:
+def _to_single_line(output: bytes) -> str:
     lines = (
         "".join(c if c.isprintable() else " " for c in line) for line in output.decode(errors="replace").splitlines()
     )
@@ -117,15 +117,17 @@ class DumpCommands:
 
         The iterator ends normally only if the command produced output and succeeded.
         """
-        async with self.dump_approved(spec.volume, self.check(spec, task), task, stderr, spec.compression) as pieces:
+        async with self.run_approved_dump(
+            spec.volume, self.check(spec, task), task, stderr, spec.compression
+        ) as pieces:
             yield pieces
 
     @asynccontextmanager
-    async def dump_approved(
+    async def run_approved_dump(
         self, volume: str, dump: Dump, task: Task, stderr: StderrTail, compression: Compression = "zstd"
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Run a dump as `dump` does, for a command that is already approved, such as a preset chosen by the cluster."""
-        mark, env = secrets.token_hex(16), build_environment(dump.preset, self._state().resolve_spec(task))
+        mark, env = secrets.token_hex(16), build_preset_environment(dump.preset, self._state().resolve_spec(task))
         with self.reserve(volume):
             if (copy := find_live_copy(self._state(), volume, self._node_id)) and copy.load:
                 raise VolumeBusy(f"volume {volume!r} is being repaired after an interrupted restore")
@@ -159,7 +161,7 @@ class DumpCommands:
                 failure = error
                 scope.cancel()
 
-        env = build_environment(dump.preset, self._state().resolve_spec(task))
+        env = build_preset_environment(dump.preset, self._state().resolve_spec(task))
         async with self._start(task, build_restore_command(dump, size_bytes), env) as command:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(feed, command, nursery.cancel_scope)
@@ -180,7 +182,7 @@ class DumpCommands:
         self, preset: str, action: str, task: Task, stderr: StderrTail, variables: Mapping[str, str] | None = None
     ) -> None:
         """Run a preset's function that takes no input and produces no output, such as `prepare`, in `task`."""
-        env = build_environment(preset, self._state().resolve_spec(task)) | dict(variables or {})
+        env = build_preset_environment(preset, self._state().resolve_spec(task)) | dict(variables or {})
         async with self._start(task, build_preset_command(preset, action), env) as command:
             while await _receive_stdout(command, stderr):
                 pass
@@ -193,7 +195,7 @@ class DumpCommands:
         """Return the schedule's dump settings. Raises DumpFailed unless its commands are approved to run in `task`."""
         if spec.dump is None:
             raise DumpFailed(f"schedule {spec.name!r} does not create dumps")
-        if reason := explain_unapproved(self._state(), spec, task):
+        if reason := explain_unapproved_dump(self._state(), spec, task):
             raise DumpFailed(reason)
         return spec.dump
 

@@ -18,7 +18,7 @@ Secret = bytes | sealing.Key | None
 """A passphrase or a key derived from one; None for unencrypted backups."""
 
 
-class WritingKeys:
+class BackupKeyProvider:
     """Provides the encryption keys for new backups.
 
     Each passphrase keeps one random salt while the daemon runs, so its key is derived only once. Namespaces never share
@@ -42,7 +42,7 @@ async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[byte
     Raises StoreError, or any error from the iterator.
     """
     if key is not None:
-        pieces = _EncryptedChunks(pieces, sealing.Sealer(key))
+        pieces = _EncryptedChunks(pieces, sealing.StreamEncryptor(key))
     return await store.write(name, pieces)
 
 
@@ -60,7 +60,7 @@ async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIte
                 yield plain
 
 
-async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.Key:
+async def derive_key_of_backup(store: BackupStore, name: str, passphrase: bytes) -> sealing.Key:
     """Derive the key of an encrypted backup, which also decrypts all objects with the same salt.
 
     Raises the same errors as `read_stored`.
@@ -70,7 +70,7 @@ async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.
         if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
             raise ArchiveRefused("not an encrypted archive")
         try:
-            return sealing.find_key(source, passphrase)
+            return sealing.find_decryption_key(source, passphrase)
         except sealing.SealBroken as error:
             raise ArchiveRefused(str(error)) from error
 
@@ -94,9 +94,9 @@ class _StoredChunks(AsyncIterator[bytes]):
 class _EncryptedChunks(AsyncIterator[bytes]):
     """Iterates over an archive's chunks, encrypting them."""
 
-    def __init__(self, pieces: AsyncIterator[bytes], sealer: sealing.Sealer) -> None:
+    def __init__(self, pieces: AsyncIterator[bytes], sealer: sealing.StreamEncryptor) -> None:
         self._pieces = pieces
-        self._sealer: sealing.Sealer | None = sealer
+        self._sealer: sealing.StreamEncryptor | None = sealer
 
     async def __anext__(self) -> bytes:
         if self._sealer is None:

@@ -228,11 +228,11 @@ class IncrementWriter(TarWriter):
             self._index.write(INDEX_MARK)
             self._add_record(_Sources(self._sources))
             warning = super().write_all()
-            self._end_literal()
+            self._flush_literal()
             self._index.write(self._records)
         return warning
 
-    def map_used_bytes(self) -> dict[str, int]:
+    def get_used_bytes_by_source(self) -> dict[str, int]:
         """Return how many bytes of each source the backup references."""
         return dict(zip(self._sources, self._used_bytes, strict=True))
 
@@ -240,9 +240,9 @@ class IncrementWriter(TarWriter):
         """Buffer literal tar bytes, so that a file's padding shares a record with the next file's headers."""
         self._literal += data
         if len(self._literal) >= BLOCK_BYTES:
-            self._end_literal()
+            self._flush_literal()
 
-    def _end_literal(self) -> None:
+    def _flush_literal(self) -> None:
         self._checkpoint()
         self._add_record(_Literal(self._literal))
         self._literal = b""
@@ -257,13 +257,13 @@ class IncrementWriter(TarWriter):
     def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: DataRegions) -> None:
         stamp = b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         is_unchanged = self._previous.find_stamp(name) == stamp
-        self._end_literal()
+        self._flush_literal()
         self._add_record(_File(os.fsencode(name), stamp if status.st_ctime_ns < self._settled_ns else b""))
-        for at, size in _split(parts):
+        for at, size in _split_into_spans(parts):
             span = self._previous.find_span(at)
             if not is_unchanged or span is None or span.size != size or _NOT_REUSED in span.sources:
                 self._checkpoint()
-                span = self._store_blocks(at, memoryview(file.read(at, size)), span)
+                span = self._store_changed_blocks(at, memoryview(file.read(at, size)), span)
             self._add_record(span)
             for source in span.sources:
                 self._used_bytes[source] += BLOCK_BYTES
@@ -271,7 +271,7 @@ class IncrementWriter(TarWriter):
             if self._progress is not None:
                 self._progress(size)
 
-    def _store_blocks(self, at: int, data: memoryview, known: _Span | None) -> _Span:
+    def _store_changed_blocks(self, at: int, data: memoryview, known: _Span | None) -> _Span:
         """Write the blocks of `data` that differ from those in `known`, and return a span that covers all blocks."""
         digests, sources, offsets = bytearray(), bytearray(), []
         for number, start in enumerate(range(0, len(data), BLOCK_BYTES)):
@@ -293,7 +293,7 @@ class IncrementWriter(TarWriter):
         return _Span(at, len(data), bytes(digests), bytes(sources), offsets)
 
 
-def _split(parts: DataRegions) -> Iterator[tuple[int, int]]:
+def _split_into_spans(parts: DataRegions) -> Iterator[tuple[int, int]]:
     """Yield the offset and size of each span. Spans end at fixed offsets, so a new hole shifts few blocks."""
     for at, size in parts:
         end = at + size
@@ -303,16 +303,16 @@ def _split(parts: DataRegions) -> Iterator[tuple[int, int]]:
             at = stop
 
 
-class _Source:
+class _DataObjectReader:
     """A forward-only reader for the data object of one backup."""
 
     def __init__(self, name: str, plain: Iterable[bytes]) -> None:
         self._name = name
-        self._plain = open_chunks(self._name_errors(name, plain))
+        self._plain = open_chunks(self._add_name_to_errors(name, plain))
         self._at = 0
 
     @staticmethod
-    def _name_errors(name: str, plain: Iterable[bytes]) -> Iterator[bytes]:
+    def _add_name_to_errors(name: str, plain: Iterable[bytes]) -> Iterator[bytes]:
         try:
             with translate_archive_errors():
                 yield from plain
@@ -345,7 +345,7 @@ def rebuild_tar(
     index: Index, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
 ) -> Iterator[bytes]:
     """Like `rebuild_archive`, but with uncompressed input and output. `progress` receives each span's size."""
-    sources = [_Source(name, plain) for name, plain in zip(index.sources, data, strict=True)]
+    sources = [_DataObjectReader(name, plain) for name, plain in zip(index.sources, data, strict=True)]
     parts, size = list[bytes](), 0
     for record in index.records:
         if isinstance(record, _Literal) and record.data:
@@ -361,7 +361,7 @@ def rebuild_tar(
     yield b"".join(parts)
 
 
-def _read_span(span: _Span, sources: Sequence[_Source]) -> Iterator[bytes]:
+def _read_span(span: _Span, sources: Sequence[_DataObjectReader]) -> Iterator[bytes]:
     starts = range(0, span.size, BLOCK_BYTES)
     is_whole = 0 <= span.size <= SPAN_BYTES and len(starts) == len(span.sources) == len(span.offsets)
     if not is_whole or max(span.sources, default=0) >= len(sources):

@@ -19,9 +19,9 @@ import trio
 
 from runtime.volumes.archives import sealing
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
-from runtime.volumes.backups.encrypted_chunks import read_key, read_stored, write_stored
+from runtime.volumes.backups.encrypted_chunks import derive_key_of_backup, read_stored, write_stored
 from runtime.volumes.backups.increment_format import IncrementWriter, Index, check_index, rebuild_archive
-from runtime.volumes.backups.names import BackupName, list_unused_data, name_data, parse_data_name
+from runtime.volumes.backups.names import BackupName, list_unused_data, make_data_object_name, parse_data_name
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed, Compression
@@ -36,7 +36,7 @@ FindKey = Callable[[], Awaitable[sealing.Key | None]]
 """A function that returns the encryption key for a new chain."""
 
 
-class Increment:
+class IncrementalBackup:
     """An incremental backup in progress.
 
     Attributes:
@@ -58,7 +58,7 @@ class Increment:
         """Build on `previous` if it is readable and complete and its chain may grow; otherwise start a new chain."""
         if previous is not None and previous.base and previous.sealed == (passphrase is not None):
             try:
-                await self._build_on(previous, passphrase)
+                await self._try_extend_chain(previous, passphrase)
             except sealing.KeyUnavailable:
                 raise
             except (StoreError, BackupStoreFailed) as error:
@@ -69,9 +69,9 @@ class Increment:
         if not self.base:
             self._key = await find_key()
 
-    async def _build_on(self, previous: BackupName, passphrase: bytes | None) -> None:
+    async def _try_extend_chain(self, previous: BackupName, passphrase: bytes | None) -> None:
         # All backups in a chain share one salt, because deriving a key takes a second.
-        key = None if passphrase is None else await read_key(self._indexes, previous.text, passphrase)
+        key = None if passphrase is None else await derive_key_of_backup(self._indexes, previous.text, passphrase)
         async with read_stored(self._indexes, previous.text, key) as pieces:
             async for piece in pieces:
                 await trio.to_thread.run_sync(self._previous.write, piece)
@@ -95,7 +95,7 @@ class Increment:
             index=self._index,
             compression=compression,
             previous=Index(self._previous) if self.base else None,
-            name=name_data(name, self._token),
+            name=make_data_object_name(name, self._token),
             began_s=self._began_s,
             checkpoint=trio.from_thread.check_cancelled,
         )
@@ -106,7 +106,7 @@ class Increment:
 
     async def store(self, name: str, data: AsyncIterator[bytes]) -> int:
         """Store the writer's data, and then its index. Returns the size of both in bytes. Raises StoreError."""
-        size_bytes = await write_stored(self._data, name_data(name, self._token), data, self._key)
+        size_bytes = await write_stored(self._data, make_data_object_name(name, self._token), data, self._key)
         if self._sources and (missing := set(self._sources) - (await _list_sizes(self._data)).keys()):
             raise StoreError(f"{DATA_FOLDER}/{min(missing)}, on which the backup builds, was deleted meanwhile")
         self._index.seek(0)
@@ -123,14 +123,14 @@ class Increments:
     @asynccontextmanager
     async def begin(
         self, volume: str, previous: BackupName | None, passphrase: bytes | None, find_key: FindKey
-    ) -> AsyncIterator[Increment]:
+    ) -> AsyncIterator[IncrementalBackup]:
         """Start a new backup, which builds on `previous` if possible. May also raise VolumeError."""
         with disk_errors(volume), tempfile.TemporaryFile() as index, tempfile.TemporaryFile() as previous_index:
-            increment = Increment(self._indexes, self._data, index, previous_index)
+            increment = IncrementalBackup(self._indexes, self._data, index, previous_index)
             await increment.prepare(previous, passphrase, find_key)
             yield increment
 
-    async def measure_data(self) -> Mapping[str, int]:
+    async def list_data_object_sizes(self) -> Mapping[str, int]:
         """Return the sizes of the objects in the folder `data`, by their names."""
         return await _list_sizes(self._data)
 
@@ -142,7 +142,7 @@ class Increments:
     @asynccontextmanager
     async def read(self, name: BackupName, passphrase: bytes | None) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the backup as a compressed tar. May also raise BackupStoreFailed or ArchiveRefused."""
-        key = None if passphrase is None else await read_key(self._indexes, name.text, passphrase)
+        key = None if passphrase is None else await derive_key_of_backup(self._indexes, name.text, passphrase)
         async with AsyncExitStack() as stack:
 
             async def open_reader(store: BackupStore, text: str) -> IO[bytes]:
@@ -158,10 +158,12 @@ class Increments:
                 if text not in sizes or (source := parse_data_name(text)) is None or source.chain != name.chain:
                     raise ArchiveRefused(f"its data {DATA_FOLDER}/{text} is missing")
             data = [await open_reader(self._data, text) for text in index.sources]
-            yield await stack.enter_async_context(aclosing(_rebuild(rebuild_archive(index, data, name.compression))))
+            yield await stack.enter_async_context(
+                aclosing(_stream_rebuilt_archive(rebuild_archive(index, data, name.compression)))
+            )
 
 
-async def _rebuild(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _stream_rebuilt_archive(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
     try:
         async with aclosing(iterate_in_thread(pieces)) as rebuilt:
             async for piece in rebuilt:

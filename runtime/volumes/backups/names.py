@@ -12,7 +12,7 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from consensus.clock_steps import NO_STEPS, Steps
+from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.model.backup import MIN_KEPT, BackupSchedule, Retention
 from consensus.model.namespace import flatten_reference
 from runtime.volumes.results import Compression, StoredBackup
@@ -31,7 +31,7 @@ class BackupName(Struct, frozen=True, kw_only=True):
 
     Attributes:
         began_s: the start time, in whole Unix seconds.
-        owner: the `owner_mark` of the schedule that created the backup; "" for backups from older versions.
+        owner: the `compute_schedule_hash` of the schedule that created the backup; "" for backups from older versions.
         line: the lineage ID of the data (`LiveCopy.line`); "" for backups from older versions.
         dump: the kind of dump (`Dump.kind`); "" for a file archive. Older versions ignore the names of dumps.
         base: for an incremental backup, the number of the full backup that starts its chain; otherwise 0. Older
@@ -54,12 +54,12 @@ class BackupName(Struct, frozen=True, kw_only=True):
         """The key that identifies a chain of incremental backups that share data."""
         return self.volume, self.owner, self.line, self.base
 
-    def may_be_of(self, owner: str) -> bool:
+    def may_belong_to(self, owner: str) -> bool:
         """Return whether the backup has the mark `owner`, or no mark because an older version created it."""
         return self.owner in ("", owner)
 
 
-def owner_mark(cluster_id: str, schedule: BackupSchedule) -> str:
+def compute_schedule_hash(cluster_id: str, schedule: BackupSchedule) -> str:
     """Return a short hash that identifies a schedule in its backups' names.
 
     The hash distinguishes the schedule's backups from those of other clusters, and of earlier schedules with the same
@@ -116,7 +116,7 @@ def parse_name(text: str) -> BackupName | None:
     )
 
 
-def name_data(backup: str, token: str) -> str:
+def make_data_object_name(backup: str, token: str) -> str:
     """Return the name of an incremental backup's data object. `token` keeps a rerun from overwriting data in use."""
     return f"{'.data.'.join(backup.rsplit('.index.', 1))}.{token}"
 
@@ -203,7 +203,7 @@ def list_restore_candidates(stored: Iterable[StoredBackup], dump: str, restored_
     return [newest] if largest is newest or is_restored else [newest, largest]
 
 
-def explain_ambiguity(candidates: Sequence[StoredBackup]) -> str:
+def explain_ambiguous_restore(candidates: Sequence[StoredBackup]) -> str:
     """Return why the user must choose between the results of `list_restore_candidates`.
 
     Return "" if no choice is needed.
@@ -219,7 +219,7 @@ def explain_ambiguity(candidates: Sequence[StoredBackup]) -> str:
 
 
 def select_expired(
-    newest_first: list[BackupName], keep: Retention, now_s: float, steps: Steps = NO_STEPS
+    newest_first: list[BackupName], keep: Retention, now_s: float, steps: ClockJumps = NO_STEPS
 ) -> list[BackupName]:
     """Return the backups that the retention policy `keep` allows to be deleted.
 
@@ -228,7 +228,7 @@ def select_expired(
     replace it.
     """
     newest = {(name.line, name.dump): name for name in reversed(newest_first)}
-    times_s = _correct_times(newest_first, now_s, steps)
+    times_s = _estimate_start_times(newest_first, now_s, steps)
     return [
         name
         for place, (name, began_s) in enumerate(zip(newest_first, times_s, strict=True))
@@ -237,7 +237,7 @@ def select_expired(
     ]
 
 
-def _correct_times(newest_first: list[BackupName], now_s: float, steps: Steps) -> list[float]:
+def _estimate_start_times(newest_first: list[BackupName], now_s: float, steps: ClockJumps) -> list[float]:
     """Return the latest possible start time of each backup, in Unix seconds.
 
     A time in the future is replaced by the time of the next newer backup, and no backup is older than its predecessor.

@@ -43,7 +43,7 @@ def fail_fast() -> Iterator[None]:
 
 
 @contextmanager
-def tolerate_refusal(path: str) -> Iterator[None]:
+def ignore_rejected_write(path: str) -> Iterator[None]:
     """Log and ignore the failure of an optional write to `path` that a full or locked store rejects.
 
     StoreUnavailable is still raised.

@@ -22,7 +22,7 @@ from consensus.replica.state_machine import StateMachine
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.backups.dumps import StderrTail
-from runtime.volumes.backups.slots import Slots
+from runtime.volumes.backups.slots import BackupSlots
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
@@ -52,7 +52,7 @@ class BackupRunner:
 
     Args:
         caught_up: returns once the local cluster state has caught up with a leader.
-        slots: how many runs execute concurrently; see `Slots`.
+        slots: how many runs execute concurrently; see `BackupSlots`.
         crashes: how many times this node's daemon has crashed recently; 0 if the last shutdown was clean.
     """
 
@@ -67,7 +67,7 @@ class BackupRunner:
         slots: int = 1,
         crashes: int = 0,
     ) -> None:
-        self.slots = Slots(slots)
+        self.slots = BackupSlots(slots)
         self._pause_s = _CRASH_BACKOFF_S[min(crashes, len(_CRASH_BACKOFF_S) - 1)]
         self._interrupted: set[tuple[str, BackupRun]] | None = None
         self._resume_at_s = 0.0

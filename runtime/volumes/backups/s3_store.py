@@ -28,7 +28,7 @@ from runtime.volumes.backups.retries import Backoff, ReadFailed, StoreUnavailabl
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
 from runtime.volumes.backups.store import DeletionRefused, ObjectMissing, ObjectUnreadable, StoreError
 from runtime.volumes.results import StoredBackup
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()
 
@@ -66,7 +66,7 @@ _NEEDS_VIRTUAL_HOST = ("SecondLevelDomainForbidden", "PathStyleDomainForbidden",
 """Error codes with which Alibaba OSS, Tencent COS and Huawei OBS reject path-style addressing."""
 
 
-def part_bytes(expected_bytes: int) -> int:
+def choose_part_size_bytes(expected_bytes: int) -> int:
     """Return the multipart upload part size for a backup of about `expected_bytes`.
 
     All parts but the last are of this size, as Cloudflare's R2 requires. The backup may be 25 % larger than expected
@@ -77,7 +77,7 @@ def part_bytes(expected_bytes: int) -> int:
 
 
 @cache
-def _service_descriptions() -> Any:
+def _get_shared_data_loader() -> Any:
     """Return botocore's service description loader, which all clients share.
 
     Parsing the descriptions takes 0.2 s of CPU for each new loader, and stalls the event loop.
@@ -87,7 +87,7 @@ def _service_descriptions() -> Any:
     return Session().get_component("data_loader")
 
 
-def _md5(data: IO[bytes]) -> str:
+def _compute_content_md5(data: IO[bytes]) -> str:
     """Return the Content-MD5 header value (RFC 1864) for `data`.
 
     Buckets with Object Lock require a checksum, and all stores support this one.
@@ -100,28 +100,28 @@ def _md5(data: IO[bytes]) -> str:
     return b64encode(checksum.digest()).decode()
 
 
-def _as_body(data: IO[bytes]) -> dict[str, Any]:
+def _make_upload_arguments(data: IO[bytes]) -> dict[str, Any]:
     """Return the request arguments for uploading `data` as a file object, with its checksum.
 
     A file object is sent in small writes. A single large write would have to finish within the timeout, even on a slow
     link.
     """
-    return {"Body": data, "ContentMD5": _md5(data)}
+    return {"Body": data, "ContentMD5": _compute_content_md5(data)}
 
 
-def _add_md5(request: Any, **_: Any) -> None:
+def _add_content_md5_header(request: Any, **_: Any) -> None:
     """Add Content-MD5 to a DeleteObjects request. botocore sends only a CRC, but many stores still require MD5."""
     del request.headers["Content-MD5"]
-    request.headers["Content-MD5"] = _md5(io.BytesIO(request.body))
+    request.headers["Content-MD5"] = _compute_content_md5(io.BytesIO(request.body))
 
 
-def _skip_continue(request: Any, **_: Any) -> None:
+def _drop_expect_header(request: Any, **_: Any) -> None:
     """Remove `Expect: 100-continue` for a small body, since the extra round trip costs more than sending it."""
     if isinstance(request.body, io.BytesIO) and len(request.body.getvalue()) <= _SMALL_BODY_BYTES:
         del request.headers["Expect"]
 
 
-def _spool(buffer: IO[bytes], data: bytes) -> IO[bytes]:
+def _spool_to_disk(buffer: IO[bytes], data: bytes) -> IO[bytes]:
     """Append `data` to `buffer`, first moving an in-memory buffer to a temporary file. Return the file."""
     try:
         if isinstance(memory := buffer, io.BytesIO):
@@ -174,7 +174,7 @@ class S3Store:
         self._secret_key = secret_key
         prefix = target.prefix if not target.prefix or target.prefix.endswith("/") else target.prefix + "/"
         self._prefix = f"{prefix}{schedule}/" if schedule else prefix
-        self._part_bytes = part_bytes(expected_bytes)
+        self._part_bytes = choose_part_size_bytes(expected_bytes)
         # Many stores have no host names for their buckets.
         has_default_path = target.addressing_style == "auto" and target.endpoint is not None
         self._connection = _Connection("path" if has_default_path else target.addressing_style, has_worked)
@@ -183,7 +183,7 @@ class S3Store:
         """Return the store for a subfolder, sharing this store's connections."""
         folder = copy.copy(self)
         folder._prefix += f"{path}/" if path else ""
-        folder._part_bytes = part_bytes(expected_bytes)
+        folder._part_bytes = choose_part_size_bytes(expected_bytes)
         return folder
 
     @property
@@ -191,16 +191,16 @@ class S3Store:
         return f"bucket {self._target.bucket!r} at {self._target.endpoint or 'AWS'}"
 
     async def stored(self) -> list[StoredBackup]:
-        return (await self._list(Delimiter="/"))[0]
+        return (await self._list_objects_and_folders(Delimiter="/"))[0]
 
     async def list_nested(self) -> list[StoredBackup]:
         """List the objects in the direct subfolders, named by their relative paths."""
-        return [each for each in (await self._list())[0] if each.name.count("/") == 1]
+        return [each for each in (await self._list_objects_and_folders())[0] if each.name.count("/") == 1]
 
     async def list_folders(self) -> list[str]:
-        return (await self._list(Delimiter="/"))[1]
+        return (await self._list_objects_and_folders(Delimiter="/"))[1]
 
-    async def _list(self, **options: str) -> tuple[list[StoredBackup], list[str]]:
+    async def _list_objects_and_folders(self, **options: str) -> tuple[list[StoredBackup], list[str]]:
         """List all objects and folders. An incomplete listing is an error, because pruning relies on listings."""
         objects, folders, start = list[StoredBackup](), list[str](), len(self._prefix)
         position, tried = dict[str, str](), set[str]()
@@ -281,7 +281,7 @@ class S3Store:
 
         async def append(data: bytes) -> None:
             if is_spooled and buffers[-1].tell() + len(data) > MIN_PART_BYTES:
-                buffers[-1] = await trio.to_thread.run_sync(_spool, buffers[-1], data)
+                buffers[-1] = await trio.to_thread.run_sync(_spool_to_disk, buffers[-1], data)
             else:
                 buffers[-1].write(data)
 
@@ -292,7 +292,7 @@ class S3Store:
             spare_buffers.release()
 
         try:
-            async with open_plain_nursery() as nursery:
+            async with open_first_error_nursery() as nursery:
                 async for piece in pieces:
                     size += len(piece)
                     while len(piece) > (room := self._part_bytes - buffers[-1].tell()):
@@ -333,12 +333,12 @@ class S3Store:
 
     def _send(self, key: str, upload_id: str, number: int, data: IO[bytes]) -> dict[str, Any]:
         answer = self._client().upload_part(
-            Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, **_as_body(data)
+            Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, **_make_upload_arguments(data)
         )
         return {"ETag": answer["ETag"], "PartNumber": number}
 
     def _put(self, key: str, data: IO[bytes]) -> None:
-        self._client().put_object(Bucket=self._target.bucket, Key=key, **_as_body(data))
+        self._client().put_object(Bucket=self._target.bucket, Key=key, **_make_upload_arguments(data))
 
     def _complete(self, key: str, upload_id: str, parts: list[dict[str, Any]], size: int) -> None:
         from botocore.exceptions import ClientError
@@ -434,7 +434,7 @@ class S3Store:
         try:
             while done < answer["ContentLength"]:
                 try:
-                    piece = await self._attempt(body.read, _READ_BYTES)
+                    piece = await self._call_once_in_thread(body.read, _READ_BYTES)
                 except StoreError as error:
                     if (failures := failures + 1) >= ATTEMPTS:
                         await backoff.pause(error)
@@ -481,7 +481,7 @@ class S3Store:
         from botocore.session import Session
 
         target, session = self._target, Session()
-        session.register_component("data_loader", _service_descriptions())
+        session.register_component("data_loader", _get_shared_data_loader())
         # Timestamps in responses are unused, and parsing them would take most of a listing's CPU time.
         session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=str)
         try:
@@ -505,8 +505,8 @@ class S3Store:
             )
         except ValueError as error:
             raise StoreError(f"the target's endpoint or region cannot be used: {error}") from error
-        client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
-        client.meta.events.register("before-sign.s3.PutObject", _skip_continue)
+        client.meta.events.register("before-sign.s3.DeleteObjects", _add_content_md5_header)
+        client.meta.events.register("before-sign.s3.PutObject", _drop_expect_header)
         if self._resolve is not None:
             pin_addresses(client, self._resolve)
         return client
@@ -515,21 +515,21 @@ class S3Store:
         backoff = Backoff()
         while True:
             try:
-                return await self._attempt(work, *arguments)
+                return await self._call_once_in_thread(work, *arguments)
             except StoreError as error:
                 await backoff.pause(error)
 
-    async def _attempt(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _call_once_in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         def run() -> T:
             with self._store_errors():
-                result = self._run_in_accepted_style(work, *arguments)
+                result = self._run_with_addressing_fallback(work, *arguments)
             self._connection.has_worked = True
             return result
 
         # On cancellation, do not wait for an unresponsive store. The abandoned request does no harm.
         return await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._connection.threads)
 
-    def _run_in_accepted_style(self, work: Callable[..., T], *arguments: Any) -> T:
+    def _run_with_addressing_fallback(self, work: Callable[..., T], *arguments: Any) -> T:
         """Run `work`, retrying with virtual-hosted addressing if the store rejects path-style addressing."""
         from botocore.exceptions import ClientError
 

@@ -16,7 +16,7 @@ def count_slots(memory_bytes: int) -> int:
     return min(_MAX_SLOTS, max(1, memory_bytes // _BYTES_PER_SLOT))
 
 
-class Slots:
+class BackupSlots:
     """A concurrency limit with `count` regular slots, and as many spare slots for work that has waited too long.
 
     The spare slots keep a hanging target or one large volume from blocking all other work.

@@ -68,7 +68,7 @@ async def write_bytes(store: BackupStore, name: str, data: bytes) -> int:
         return await store.write(name, pieces)
 
 
-async def read_start(store: BackupStore, name: str, size: int) -> bytes:
+async def read_first_bytes(store: BackupStore, name: str, size: int) -> bytes:
     """Return the first `size` bytes of an object, or all of a smaller one. Raises StoreError."""
     found = []
     async with store.read(name) as pieces:

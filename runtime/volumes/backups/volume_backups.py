@@ -17,27 +17,27 @@ from consensus import clock
 from consensus.log.features import COMPARED_AGES
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import flatten_reference, short
-from consensus.queries.volumes.copy_records import records_copies
+from consensus.queries.volumes.copy_records import tracks_volume_copies
 from consensus.store.state import State
 from runtime.user_urls import UserUrls
 from runtime.volumes.archives.archive import ArchiveError, check_archive
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_format import check_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
-from runtime.volumes.backups.encrypted_chunks import WritingKeys, read_stored, write_stored
+from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider, read_stored, write_stored
 from runtime.volumes.backups.increments import DATA_FOLDER, Increments
 from runtime.volumes.backups.names import (
     BackupName,
     backup_name,
+    compute_schedule_hash,
     measure_backups,
-    owner_mark,
     parse_name,
     select_expired,
     select_volume_backups,
 )
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.slots import Slots
+from runtime.volumes.backups.slots import BackupSlots
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.data import ArchiveChunks, VolumeData
 from runtime.volumes.results import (
@@ -106,8 +106,8 @@ class VolumeBackups:
         slots: int = 1,
         verify_archive: Callable[[BackupSchedule, Callable[[str], Awaitable[None]]], Awaitable[None]] | None = None,
     ) -> None:
-        self._restores, self._downloads = Slots(slots), Slots(slots)
-        self._keys = WritingKeys()
+        self._restores, self._downloads = BackupSlots(slots), BackupSlots(slots)
+        self._keys = BackupKeyProvider()
         self._find_witness = find_witness
         self._verify_archive = verify_archive
         self._commands = commands
@@ -123,15 +123,15 @@ class VolumeBackups:
         """
         spec = schedule.spec
         stderr = stderr or StderrTail()
-        source = await self._find_source(spec, stderr)
-        expected_bytes = await self._expected_bytes(spec)
+        source = await self._make_source_opener(spec, stderr)
+        expected_bytes = await self._estimate_backup_bytes(spec)
         store, increments = self.open_store(spec, expected_bytes), self._open_increments(spec, expected_bytes)
         passphrase = self.find_passphrase(spec)
         volume = self._state().volumes.get(spec.volume)
         find_key = partial(self._keys.find, "" if volume is None else volume.namespace, passphrase)
         owner = self.mark_owner(schedule)
-        last = await _find_last(store, spec.volume, owner)
-        number = await self._choose_number(last, spec.volume, run)
+        last = await _find_last_own_backup(store, spec.volume, owner)
+        number = await self._choose_backup_number(last, spec.volume, run)
         line = self._data.line(spec.volume)
 
         def name_for(run: BackupRun | BackupResult, base: int = 0) -> str:
@@ -149,12 +149,14 @@ class VolumeBackups:
 
         def is_own(text: str) -> bool:
             parsed = parse_name(text)
-            return parsed is not None and "/" not in text and parsed.may_be_of(owner)
+            return parsed is not None and "/" not in text and parsed.may_belong_to(owner)
 
         async with AsyncExitStack() as stack:
             increment = key = None
             if spec.incremental:
-                previous = last if last is not None and last.line == line and _is_trusted(schedule, last) else None
+                previous = (
+                    last if last is not None and last.line == line and _is_safe_to_build_on(schedule, last) else None
+                )
                 begun = increments.begin(spec.volume, previous, passphrase, find_key)
                 increment = await stack.enter_async_context(begun)
             else:
@@ -210,7 +212,7 @@ class VolumeBackups:
             stored_number=number if number != run.number and self._state().feature_level >= COMPARED_AGES else 0,
         )
 
-    async def _choose_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
+    async def _choose_backup_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
         """Return the number for the new backup's name, which must be higher than that of the `last` stored backup.
 
         If the store has a number that the cluster does not know, the cluster state and this node's disk were both
@@ -236,7 +238,7 @@ class VolumeBackups:
 
         async def check(name: str) -> None:
             if name not in checked:
-                await self._check(schedule, name)
+                await self._verify_stored_backup(schedule, name)
                 checked.add(name)
 
         if self._verify_archive is not None and (row := self._state().backup_schedules.get(schedule)) is not None:
@@ -260,7 +262,7 @@ class VolumeBackups:
             else:
                 return stored[0]
 
-    async def _check(self, schedule: str, name: str) -> None:
+    async def _verify_stored_backup(self, schedule: str, name: str) -> None:
         parsed = parse_name(name)
         check = check_dump if parsed is not None and parsed.dump else check_archive
         try:
@@ -269,7 +271,7 @@ class VolumeBackups:
         except (ArchiveError, ArchiveRefused) as error:
             raise ArchiveRefused(f"{name} is damaged: {error}") from error
 
-    async def _find_source(
+    async def _make_source_opener(
         self, spec: BackupSpec, stderr: StderrTail
     ) -> Callable[..., AbstractAsyncContextManager[AsyncIterator[bytes]]]:
         """Return a function that opens the contents of a new backup. For a dump, first wait until its app runs."""
@@ -291,7 +293,9 @@ class VolumeBackups:
             with fail_fast():
                 sizes = {stored.name: stored.size_bytes for stored in await self.open_store(spec).stored()}
             names = select_volume_backups(spec.volume, sizes)
-            data = await self._open_increments(spec).measure_data() if any(name.base for name in names) else {}
+            data = (
+                await self._open_increments(spec).list_data_object_sizes() if any(name.base for name in names) else {}
+            )
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
         own = next((name for name in names if owner and name.owner == owner), None)
@@ -341,7 +345,11 @@ class VolumeBackups:
         The hash is empty below feature level 4, because older nodes must be able to find the backups.
         """
         state = self._state()
-        return owner_mark(state.cluster.id, schedule) if state.cluster is not None and records_copies(state) else ""
+        return (
+            compute_schedule_hash(state.cluster.id, schedule)
+            if state.cluster is not None and tracks_volume_copies(state)
+            else ""
+        )
 
     def find_spec(self, schedule: str) -> BackupSpec:
         known = self._state().backup_schedules.get(schedule)
@@ -349,7 +357,7 @@ class VolumeBackups:
             raise BackupMissing(f"there is no backup schedule {schedule!r}")
         return known.spec
 
-    async def _expected_bytes(self, spec: BackupSpec) -> int:
+    async def _estimate_backup_bytes(self, spec: BackupSpec) -> int:
         """Estimate the uncompressed size of a backup. Return 0 for directory targets, which do not need it."""
         if not isinstance(spec.target, S3Target):
             return 0
@@ -381,7 +389,7 @@ class VolumeBackups:
             raise StoreError(f"the {field} was encrypted by another cluster: set it in the schedule again") from error
 
 
-async def _find_last(store: BackupStore, volume: str, owner: str) -> BackupName | None:
+async def _find_last_own_backup(store: BackupStore, volume: str, owner: str) -> BackupName | None:
     """Return the newest stored backup with the mark `owner`, or None if there is none or listing fails."""
     try:
         names = select_volume_backups(volume, [stored.name for stored in await store.stored()])
@@ -390,7 +398,7 @@ async def _find_last(store: BackupStore, volume: str, owner: str) -> BackupName 
     return next((name for name in names if owner and name.owner == owner), None)
 
 
-def _is_trusted(schedule: BackupSchedule, last: BackupName) -> bool:
+def _is_safe_to_build_on(schedule: BackupSchedule, last: BackupName) -> bool:
     """Return whether no verification has failed since `last` began.
 
     An incremental backup that built on a damaged backup would share the damage.

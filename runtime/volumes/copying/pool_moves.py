@@ -19,20 +19,20 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import CancelHandover, FinishHandover, StopForHandover
-from consensus.model.copy_record import copy_id, is_pooled, unique_name
+from consensus.model.copy_record import copy_id, is_pooled, make_unique_engine_name
 from consensus.model.namespace import short
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.stacks.operations import find_move_conflict
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import find_initializing_user, list_placed_users
-from consensus.replica.background_proposals import try_command
+from consensus.queries.volumes.volume_groups import find_initializing_replica, list_placed_group_tasks
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
-from runtime.supervision.error_boundary import explain, report_error
+from runtime.supervision.error_boundary import explain_unexpected_error, report_error
 from runtime.supervision.workers import Work, Workers
 from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.copying.tree_copy import QUIET_S, TreeCopy
@@ -43,7 +43,7 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.volumes.sizes import count_allocated
-from runtime.volumes.sync.sync_base import copy_base
+from runtime.volumes.sync.sync_base import copy_sync_record
 
 log = structlog.get_logger()
 
@@ -101,10 +101,10 @@ class PoolMoves:
             workers = Workers(nursery)
             while True:
                 moves = _list_moves(self._fsm.state, self._parts.provider.node_id)
-                workers.update({key: self._plan_move(key, moves[key]) for key in sorted(moves)})
+                workers.update({key: self._make_move_worker(key, moves[key]) for key in sorted(moves)})
                 await self._fsm.wait_for_change(volume_groups=self._fsm.state.volume_groups)
 
-    def _plan_move(self, key: Key, group: VolumeGroup) -> tuple[str, Work]:
+    def _make_move_worker(self, key: Key, group: VolumeGroup) -> tuple[str, Work]:
         async def move() -> None:
             # Re-read the group, since the handover may have progressed before an error.
             present = _list_moves(self._fsm.state, self._parts.provider.node_id).get(key, group)
@@ -159,7 +159,7 @@ class _Move:
         self._staged: dict[str, _StagedCopy] = {}
         # The names are deterministic, so the next daemon can remove the leftovers of a crash.
         self._engine_names = {
-            name: unique_name(provider.cluster_id, provider.node_id, name, repr(key), pooled=True)
+            name: make_unique_engine_name(provider.cluster_id, provider.node_id, name, repr(key), pooled=True)
             for name in group.volumes
         }
 
@@ -167,12 +167,12 @@ class _Move:
         for engine_name in self._engine_names.values():
             self._parts.cleaner.filling(engine_name)
         try:
-            await self._abort(await self._attempt())
+            await self._abort(await self._attempt_move())
         finally:
             with trio.move_on_after(_CLEAN_UP_S, shield=True):
                 await self._clean_up()
 
-    async def _attempt(self) -> str:
+    async def _attempt_move(self) -> str:
         """Move the volumes. Returns only on failure, with the reason; on success the task is cancelled."""
         if self._group.is_stopping:
             # The earlier passes are lost, and the stopped apps must not wait for a full copy.
@@ -181,7 +181,7 @@ class _Move:
         if first not in failures or failures[first][0] <= trio.current_time():
             failures.pop(first, None)
             problem = await self._copy_and_switch()
-            if not self._read_group().is_stopping:
+            if not self._get_current_group().is_stopping:
                 return problem
             failures[first] = trio.current_time() + FAILURE_COOLDOWN_S, problem
         return failures[first][1]
@@ -190,16 +190,16 @@ class _Move:
         try:
             await self._parts.pool.open()
             await self._copy_while_running()
-            return await self._switch()
+            return await self._switch_to_pooled_copies()
         except (VolumeError, EngineError, PoolUnavailable) as error:
             return str(error)
         except OSError as error:
             return f"the files cannot be copied to the storage pool: {error}"
         except Exception as error:
             report_error(f"move of volume {self._group.volumes[0]} into the pool", error)
-            return explain(error)
+            return explain_unexpected_error(error)
 
-    def _read_group(self) -> VolumeGroup:
+    def _get_current_group(self) -> VolumeGroup:
         """Return the current or last known volume group. Fencing changes its epoch, and volumes may leave it."""
         self._group = _list_moves(self._provider.state(), self._provider.node_id).get(self._key, self._group)
         return self._group
@@ -207,36 +207,36 @@ class _Move:
     def _list_unpooled(self) -> list[str]:
         """Return the group's volumes that are not yet in the pool."""
         state, node_id = self._provider.state(), self._provider.node_id
-        copies = (find_live_copy(state, name, node_id) for name in self._read_group().volumes)
+        copies = (find_live_copy(state, name, node_id) for name in self._get_current_group().volumes)
         return [copy.volume for copy in copies if copy is not None and not is_pooled(copy.engine_name)]
 
     async def _copy_while_running(self) -> None:
         """Run copy passes until the cluster has stopped the apps. The cluster refuses to stop them while a job is
         running.
         """
-        await self._stage()
+        await self._create_staging_subvolumes()
         began_s, durations_s = trio.current_time(), list[float]()
-        while not self._read_group().is_stopping:
+        while not self._get_current_group().is_stopping:
             if len(durations_s) == 2:
                 await trio.sleep_until(began_s + QUIET_S)
             before_s = trio.current_time()
             await self._copy_once()
             durations_s.append(trio.current_time() - before_s)
-            if not is_worth_another_pass(durations_s) and self._must_wait():
-                await self._wait_until(lambda: not self._must_wait())
+            if not is_worth_another_pass(durations_s) and self._must_delay_app_stop():
+                await self._wait_until(lambda: not self._must_delay_app_stop())
                 # The earlier passes miss the writes made during the wait.
                 began_s, durations_s = trio.current_time(), []
             elif not is_worth_another_pass(durations_s):
                 await self._reject_unmanaged_writers()
-                await try_command(
-                    self._parts.proposer, StopForHandover(self._group.id, self._read_group().epoch, self._key[1])
+                await try_propose(
+                    self._parts.proposer, StopForHandover(self._group.id, self._get_current_group().epoch, self._key[1])
                 )
                 with trio.move_on_after(RETRY_S + 4 * durations_s[-1]):
-                    await self._wait_until(lambda: self._read_group().is_stopping)
+                    await self._wait_until(lambda: self._get_current_group().is_stopping)
 
-    def _must_wait(self) -> bool:
-        state, group = self._provider.state(), self._read_group()
-        return bool(find_initializing_user(state, group) or find_move_conflict(state, group))
+    def _must_delay_app_stop(self) -> bool:
+        state, group = self._provider.state(), self._get_current_group()
+        return bool(find_initializing_replica(state, group) or find_move_conflict(state, group))
 
     async def _wait_until(self, is_reached: Callable[[], bool]) -> None:
         watch = self._parts.fsm.watch
@@ -244,19 +244,19 @@ class _Move:
         while not is_reached():
             index = await watch.wait_past(index)
 
-    async def _stage(self) -> None:
+    async def _create_staging_subvolumes(self) -> None:
         """Check that the data fits, and create an empty subvolume for each volume."""
         pool, total_bytes = self._parts.pool, 0
         for name in self._list_unpooled():
             source = await self._parts.data.locate(name)
-            total_bytes += await self._measure(name, source)
+            total_bytes += await self._measure_within_size_limit(name, source)
             subvolume = pool.root / "tmp" / f"move-{secrets.token_hex(8)}"
             await trio.to_thread.run_sync(btrfs.create_subvolume, subvolume)
             tree = TreeCopy(Path(source.path), subvolume, checkpoint=trio.from_thread.check_cancelled)
             self._staged[name] = _StagedCopy(source, subvolume, tree)
         await pool.ensure_free_space(total_bytes)
 
-    async def _measure(self, name: str, source: VolumeState) -> int:
+    async def _measure_within_size_limit(self, name: str, source: VolumeState) -> int:
         """Return the volume's allocated bytes.
 
         Raises OSError if that exceeds its size limit, which the pool enforces.
@@ -291,14 +291,16 @@ class _Move:
             if container.status in ALIVE and not sources.isdisjoint(container.writes)
         ]
 
-    async def _switch(self) -> str:
+    async def _switch_to_pooled_copies(self) -> str:
         """Run the final pass, and ask the cluster to switch to the new copies. Returns only if the cluster refuses."""
         async with AsyncExitStack() as stack:
             for name in self._list_unpooled():
-                await stack.enter_async_context(self._parts.data.holding_still(name))
+                await stack.enter_async_context(self._parts.data.block_new_writers(name))
             stack.callback(self._mark_superseded)
             # Also check the engine below: a container may outlive the cluster's record of its task.
-            await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
+            await self._wait_until(
+                lambda: not list_placed_group_tasks(self._provider.state(), self._get_current_group())
+            )
             while await self._list_writers():
                 await self._reject_unmanaged_writers()
                 await trio.sleep(_POLL_S)
@@ -309,7 +311,7 @@ class _Move:
                 raise VolumeBusy("files have changed although no container of the volumes was running")
             for name in names:
                 await self._create(name, self._staged[name])
-            return await self._finish()
+            return await self._propose_finish_handover()
 
     def _mark_superseded(self) -> None:
         """Mark the old copies as superseded, so that restarting the apps here does not count as a write to them.
@@ -325,18 +327,20 @@ class _Move:
         if (await self._parts.data.locate(name)).name != staged.source.name:
             raise VolumeBusy(f"the data of volume {short(name)!r} was replaced during the backup")
         created = await self._provider.create_from(name, self._engine_names[name], staged.subvolume, like=name)
-        await trio.to_thread.run_sync(copy_base, Path(staged.source.path), Path(created.path))
+        await trio.to_thread.run_sync(copy_sync_record, Path(staged.source.path), Path(created.path))
         self._provider.uses.record_sent(name, staged.source.name)
 
-    async def _finish(self) -> str:
+    async def _propose_finish_handover(self) -> str:
         """Propose the switch. The cluster accepts it once the stopped tasks are reported as gone."""
         while True:
-            await self._wait_until(lambda: not list_placed_users(self._provider.state(), self._read_group()))
+            await self._wait_until(
+                lambda: not list_placed_group_tasks(self._provider.state(), self._get_current_group())
+            )
             group, names = self._group, {name: self._engine_names[name] for name in self._list_unpooled()}
-            attempt = await try_command(
+            attempt = await try_propose(
                 self._parts.proposer, FinishHandover(group.id, group.epoch, self._key[1], names)
             )
-            if attempt.is_refused and self._read_group() == group:
+            if attempt.is_refused and self._get_current_group() == group:
                 return attempt.problem
             await trio.sleep(_POLL_S)
 
@@ -344,8 +348,8 @@ class _Move:
         """Keep proposing to cancel the handover, until the state reflects that."""
         log.warning("volumes_not_pooled", volumes=self._group.volumes, reason=problem)
         while True:
-            await try_command(
-                self._parts.proposer, CancelHandover(self._read_group().volumes[0], self._key[1], problem)
+            await try_propose(
+                self._parts.proposer, CancelHandover(self._get_current_group().volumes[0], self._key[1], problem)
             )
             await trio.sleep(RETRY_S)
 

@@ -93,7 +93,9 @@ class TreeCopy:
         """
         self._linked, self._taken, self._is_exact = {}, set(), True
         with _closing(os.open(self._source, os.O_RDONLY | os.O_DIRECTORY)) as root:
-            self._trusts_stamps = self._quiet_s is not None and _read_magic(root) in _RELIABLE_CTIME_FILESYSTEMS
+            self._trusts_stamps = (
+                self._quiet_s is not None and _read_filesystem_magic(root) in _RELIABLE_CTIME_FILESYSTEMS
+            )
             folders = [_File("", os.fstat(root), attributes(f"{_descriptor_path(root)}/."))]
             waiting = [""]
             while waiting:
@@ -174,12 +176,12 @@ class TreeCopy:
         ):
             if is_quiet:
                 # Writing to an already dirty mapped page updates no timestamp, so flush all dirty pages first.
-                _write_back(source)
+                _flush_dirty_pages(source)
             if old.st_size != status.st_size:
                 os.ftruncate(target, status.st_size)
             kept = min(old.st_size, status.st_size)
             self._rewrite_differences(source, target, kept)
-            self._append(source, target, kept, status.st_size)
+            self._copy_appended_data(source, target, kept, status.st_size)
         apply_metadata(place, status, file.attributes)
         if _pack_change_stamp(status) != _pack_change_stamp(os.fstat(handle)):
             self._is_exact = False
@@ -199,7 +201,7 @@ class TreeCopy:
                     written += os.pwrite(target, wanted[written:], at + written)
             at += size
 
-    def _append(self, source: int, target: int, at: int, end: int) -> None:
+    def _copy_appended_data(self, source: int, target: int, at: int, end: int) -> None:
         """Copy the data from offset `at` to `end`, a range in which the target has a hole."""
         while at < end and (at := _find_data(source, at, end)) < end:
             self._checkpoint()
@@ -219,7 +221,7 @@ def apply_metadata(place: str, status: os.stat_result, given: dict[str, bytes]) 
     Raises OSError.
     """
     old, present = os.lstat(place), attributes(place)
-    if present == given and _list_properties(old) == _list_properties(status):
+    if present == given and _get_comparable_metadata(old) == _get_comparable_metadata(status):
         return
     for name in present.keys() - given.keys():
         os.removexattr(place, name, follow_symlinks=False)
@@ -231,7 +233,7 @@ def apply_metadata(place: str, status: os.stat_result, given: dict[str, bytes]) 
     os.utime(place, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
 
 
-def _list_properties(status: os.stat_result) -> tuple[int, ...]:
+def _get_comparable_metadata(status: os.stat_result) -> tuple[int, ...]:
     return status.st_mode, status.st_uid, status.st_gid, status.st_mtime_ns
 
 
@@ -314,19 +316,19 @@ def _seek(descriptor: int, at: int, whence: int, end: int) -> int:
         return end
 
 
-def _write_back(descriptor: int) -> None:
+def _flush_dirty_pages(descriptor: int) -> None:
     """Flush a file's dirty pages. Unlike fsync, this is free for a file that has none."""
     if _libc.sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), _WRITE_AND_WAIT):
-        raise _last_error()
+        raise _make_oserror_from_errno()
 
 
-def _read_magic(descriptor: int) -> int:
+def _read_filesystem_magic(descriptor: int) -> int:
     answer = ctypes.create_string_buffer(256)
     if _libc.fstatfs(descriptor, answer):
-        raise _last_error()
+        raise _make_oserror_from_errno()
     return ctypes.c_ulong.from_buffer(answer).value & 0xFFFFFFFF
 
 
-def _last_error() -> OSError:
+def _make_oserror_from_errno() -> OSError:
     number = ctypes.get_errno()
     return OSError(number, os.strerror(number))

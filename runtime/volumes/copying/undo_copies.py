@@ -15,8 +15,8 @@ import trio
 
 from consensus.commands import KeepForUndo
 from consensus.model.copy_record import is_pooled
-from consensus.model.quantity import size_text
-from consensus.queries.backups.undo import can_undo, get_undo_s
+from consensus.model.quantity import format_size
+from consensus.queries.backups.undo import get_undo_retention_s, supports_undo
 from runtime.engine.base import Engine, VolumeState
 from runtime.node import disks
 from runtime.volumes.archives.archive import contents
@@ -24,7 +24,7 @@ from runtime.volumes.copying.tree_copy import TreeCopy
 from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool import btrfs
-from runtime.volumes.sync.sync_base import copy_base
+from runtime.volumes.sync.sync_base import copy_sync_record
 
 log = structlog.get_logger()
 
@@ -50,20 +50,22 @@ class UndoCopies:
             is_routine: only files from earlier deploys, or a single file that a user chose, are about to be replaced.
         """
         state, pool = self._provider.state(), self._provider.pool
-        if not can_undo(state):
+        if not supports_undo(state):
             return "not all nodes are upgraded yet"
-        if not get_undo_s(state):
+        if not get_undo_retention_s(state):
             return "the setting volumes.undo_s is 0"
         is_snapshot = await can_snapshot(found)
         if is_snapshot and not is_load:
             return ""
         size_bytes = (await trio.to_thread.run_sync(contents, Path(found.path))).size_bytes
         if is_routine and size_bytes > MAX_ROUTINE_COPY_BYTES:
-            return f"it has {size_text(size_bytes)} and is not in the storage pool, and only single files are replaced"
+            return (
+                f"it has {format_size(size_bytes)} and is not in the storage pool, and only single files are replaced"
+            )
         disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure(Path(found.path))
         needed_bytes = size_bytes * (is_load + (not is_snapshot))
         if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
-            return f"that needs {size_text(needed_bytes)} and a reserve, and node {self._provider.node_id} has {disk}"
+            return f"that needs {format_size(needed_bytes)} and a reserve, and node {self._provider.node_id} has {disk}"
         return ""
 
     async def fill(self, name: str, found: VolumeState, engine_name: str) -> bool:
@@ -80,7 +82,7 @@ class UndoCopies:
         else:
             target = Path((await self._provider.create_copy(name, engine_name, like=name)).path)
             is_exact = await self._copy_files(found, target)
-        await trio.to_thread.run_sync(copy_base, source, target)
+        await trio.to_thread.run_sync(copy_sync_record, source, target)
         return is_exact
 
     async def _copy_files(self, found: VolumeState, target: Path) -> bool:

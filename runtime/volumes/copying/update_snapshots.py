@@ -12,12 +12,16 @@ import structlog
 import trio
 
 from consensus.commands import Batch, CloseDeployPoint, RecordUpdateSnapshot, RequestDeployPoint
-from consensus.model.copy_record import is_pooled, unique_name
+from consensus.model.copy_record import is_pooled, make_unique_engine_name
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import POINT_FREEZE_S, StackDeploy
 from consensus.model.update_snapshot import UpdateSnapshot
-from consensus.queries.backups.deploy_points import find_awaited_deploy, list_due, list_pending_deploys
+from consensus.queries.backups.deploy_points import (
+    find_awaited_deploy,
+    list_deploys_awaiting_snapshots,
+    list_due_snapshots,
+)
 from consensus.queries.volumes.update_snapshots import (
     find_due_snapshot,
     get_snapshot_limit,
@@ -87,13 +91,13 @@ class SnapshotTaker:
             for name, due in list_hook_snapshots(state):
                 if state.volumes[name].node_id == provider.node_id and not due.problem:
                     try:
-                        await self._take_or_report(name, due)
+                        await self._snapshot_or_report_failure(name, due)
                     except (VolumeError, EngineError) as error:
                         log.info("update_snapshot_delayed", volume=name, reason=str(error))
                         is_done = False
         return is_done
 
-    async def _take_or_report(self, name: str, due: UpdateSnapshot) -> None:
+    async def _snapshot_or_report_failure(self, name: str, due: UpdateSnapshot) -> None:
         try:
             await self._take_snapshot(name, due)
         except EngineError as error:
@@ -106,8 +110,8 @@ class SnapshotTaker:
         """Take this node's snapshots for the recovery points of deploys. Return False if a retry is needed."""
         is_done = True
         async with self._lock:
-            rows = list_pending_deploys(self._provider.state())
-            for step in [*(partial(self._take_point, row) for row in rows), partial(self._remove_late)]:
+            rows = list_deploys_awaiting_snapshots(self._provider.state())
+            for step in [*(partial(self._take_recovery_point, row) for row in rows), partial(self._remove_late)]:
                 try:
                     await step()
                 except (VolumeError, EngineError, OSError) as error:
@@ -115,29 +119,31 @@ class SnapshotTaker:
                     is_done = False
         return is_done
 
-    async def _take_point(self, row: StackDeploy) -> None:
+    async def _take_recovery_point(self, row: StackDeploy) -> None:
         """Take this node's snapshots for one deploy's recovery point, to which the stack's data can be rolled back.
 
         Writers stay frozen until all nodes have taken their snapshots, so that the snapshots are consistent with each
         other.
         """
         provider, state = self._provider, self._provider.state()
-        pending = {name: due for name, due in list_due(state, row).items() if not due.problem}
+        pending = {name: due for name, due in list_due_snapshots(state, row).items() if not due.problem}
         own = {name: due for name, due in pending.items() if state.volumes[name].node_id == provider.node_id}
         if not own or row.point is None:
             return
-        found = {name: await provider.engine_volume(name) for name in own}
+        found = {name: await provider.ensure_engine_volume(name) for name in own}
         writers = list(self._list_containers()) if len(row.point.snapshots) > 1 else []
         switches = await trio.to_thread.run_sync(find_freezer_files, writers, {each.name for each in found.values()})
         async with freeze(switches, POINT_FREEZE_S):
             thaw_at_s = trio.current_time() + POINT_FREEZE_S
-            records = [await self._create_for_point(name, due, found[name]) for name, due in own.items()]
+            records = [await self._snapshot_for_recovery_point(name, due, found[name]) for name, due in own.items()]
             await provider.record(min(own), Batch([*records]))
             with trio.move_on_at(thaw_at_s):
-                while switches and list_due(provider.state(), row):
+                while switches and list_due_snapshots(provider.state(), row):
                     await self._changed.wait()
 
-    async def _create_for_point(self, name: str, due: UpdateSnapshot, found: VolumeState) -> RecordUpdateSnapshot:
+    async def _snapshot_for_recovery_point(
+        self, name: str, due: UpdateSnapshot, found: VolumeState
+    ) -> RecordUpdateSnapshot:
         try:
             record = self._unrecorded[due.name] = await self._create(name, due, found)
         except (EngineError, OSError) as error:
@@ -154,7 +160,7 @@ class SnapshotTaker:
                 await self._provider.remove(record.engine_name)
             del self._unrecorded[name]
 
-    async def take_due(self, task_id: str, mounts: Iterable[VolumeMount]) -> None:
+    async def take_due_snapshots(self, task_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Take or wait for the snapshots that are required before the task may write to `mounts`.
 
         Call this after the task's predecessor has ended.
@@ -163,27 +169,27 @@ class SnapshotTaker:
             VolumeBusy: the cluster cannot record a snapshot now, or a hook is still waiting for one.
             EngineError: a snapshot failed. The update then fails, and the data is unchanged.
         """
-        await self._wait_for_point(task_id)
-        await self._wait_as_hook(task_id)
+        await self._wait_for_recovery_point(task_id)
+        await self._wait_for_hook_snapshots(task_id)
         for mount in mounts:
-            if not mount.read_only and self._find_due(task_id, mount.name) is not None:
+            if not mount.read_only and self._find_due_local_snapshot(task_id, mount.name) is not None:
                 async with self._lock:
-                    if (due := self._find_due(task_id, mount.name)) is not None:
+                    if (due := self._find_due_local_snapshot(task_id, mount.name)) is not None:
                         await self._take_snapshot(mount.name, due)
 
-    async def _wait_for_point(self, task_id: str) -> None:
-        if (row := self._find_awaited(task_id)) is None:
+    async def _wait_for_recovery_point(self, task_id: str) -> None:
+        if (row := self._find_awaited_deploy(task_id)) is None:
             return
         await self._propose(row, RequestDeployPoint(task_id))
         with trio.move_on_after(RECOVERY_POINT_WAIT_S):
-            while list_due(self._provider.state(), self._find_awaited(task_id) or row):
+            while list_due_snapshots(self._provider.state(), self._find_awaited_deploy(task_id) or row):
                 await self._changed.wait()
-        if (late := self._find_awaited(task_id)) is not None and late.id == row.id:
+        if (late := self._find_awaited_deploy(task_id)) is not None and late.id == row.id:
             await self._propose(row, CloseDeployPoint(row.id))
-        if self._find_awaited(task_id) is not None:
+        if self._find_awaited_deploy(task_id) is not None:
             raise VolumeBusy(f"waits for the snapshots of stack {row.stack}")
 
-    def _find_awaited(self, task_id: str) -> StackDeploy | None:
+    def _find_awaited_deploy(self, task_id: str) -> StackDeploy | None:
         state = self._provider.state()
         task = state.tasks.get(task_id)
         return None if task is None else find_awaited_deploy(state, task)
@@ -194,7 +200,7 @@ class SnapshotTaker:
         except VolumeBusy as error:
             raise VolumeBusy(f"waits for the cluster to record the snapshots of stack {row.stack}") from error
 
-    async def _wait_as_hook(self, task_id: str) -> None:
+    async def _wait_for_hook_snapshots(self, task_id: str) -> None:
         deadline_s = trio.current_time() + _HOOK_WAIT_S
         while True:
             state = self._provider.state()
@@ -209,7 +215,7 @@ class SnapshotTaker:
             with trio.move_on_at(deadline_s):
                 await self._changed.wait()
 
-    def _find_due(self, task_id: str, name: str) -> UpdateSnapshot | None:
+    def _find_due_local_snapshot(self, task_id: str, name: str) -> UpdateSnapshot | None:
         state = self._provider.state()
         task, due = state.tasks.get(task_id), None
         if task is not None:
@@ -219,7 +225,7 @@ class SnapshotTaker:
 
     async def _take_snapshot(self, name: str, due: UpdateSnapshot) -> None:
         provider = self._provider
-        found = await provider.engine_volume(name)
+        found = await provider.ensure_engine_volume(name)
         if not is_pooled(found.name) or not get_snapshot_limit(provider.state()):
             await provider.record(name, RecordUpdateSnapshot(name, due.name, provider.node_id))
             return
@@ -238,7 +244,7 @@ class SnapshotTaker:
     async def _create(self, name: str, due: UpdateSnapshot, found: VolumeState) -> RecordUpdateSnapshot:
         provider, subvolume = self._provider, Path(found.path)
         # The name is deterministic, so a retry finds the snapshot, even after a daemon crash.
-        engine_name = unique_name(provider.cluster_id, provider.node_id, due.name, found.name, pooled=True)
+        engine_name = make_unique_engine_name(provider.cluster_id, provider.node_id, due.name, found.name, pooled=True)
         self._cleaner.filling(engine_name)
         try:
             created = await provider.create_from(due.name, engine_name, subvolume, like=name)

@@ -30,7 +30,7 @@ second left.
 """
 
 
-class Override(Protocol):
+class FencingOverride(Protocol):
     """An admin's instruction to serve without leases until a leader responds."""
 
     def take(self) -> bool:
@@ -39,7 +39,7 @@ class Override(Protocol):
     def end(self) -> None: ...
 
 
-class Grants:
+class LeaseRequester:
     """Requests leases from the leader, falling back to the mirrors and then to an admin's override.
 
     The callables raise VolumeError.
@@ -57,7 +57,7 @@ class Grants:
         ask_leader: Callable[[LeaseRequest], Awaitable[Mapping[str, float]]],
         ask_mirror: Callable[[str, PromiseRequest], Awaitable[list[str]]],
         measure_lags: Callable[[], dict[str, dict[str, float]]],
-        override: Override | None = None,
+        override: FencingOverride | None = None,
     ) -> None:
         self._node_id = node_id
         self._ask_leader = ask_leader
@@ -110,7 +110,9 @@ class Grants:
         # A stale cluster state may be missing a mirror.
         if not plan.is_current or plan.state.feature_level < WRITERS_STAY_UP:
             return set()
-        groups = [each for each in plan.groups if each.failover is None and _keeps_bounds(each, lags.get(each.id, {}))]
+        groups = [
+            each for each in plan.groups if each.failover is None and _is_within_lag_bounds(each, lags.get(each.id, {}))
+        ]
         awaited = {group.id: set(list_promotable_nodes(plan.state, group)) for group in groups}
         epochs: dict[str, dict[str, int]] = defaultdict(dict)
         for group in groups:
@@ -132,7 +134,7 @@ class Grants:
         return {name for group in groups if not awaited[group.id] for name in group.keys}
 
 
-def _keeps_bounds(group: VolumeGroup, lags: Mapping[str, float]) -> bool:
+def _is_within_lag_bounds(group: VolumeGroup, lags: Mapping[str, float]) -> bool:
     """Return whether a new lease would respect the group's `lag_bounds`, which only a leader can lift."""
     bounds = ((node_id, bound_s) for node_id, bound_s in group.lag_bounds.items() if node_id in group.mirror_ids)
     return all(lags.get(node_id, math.inf) + RENEW_S <= bound_s for node_id, bound_s in bounds)

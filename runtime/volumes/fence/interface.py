@@ -54,7 +54,7 @@ class Fence(Protocol):
         """Close the handle to the fence, leaving the fence itself in place."""
 
 
-class Kernel(Protocol):
+class FencingKernel(Protocol):
     def check(self) -> None:
         """Raise FenceError if this machine does not support fences."""
 

@@ -11,8 +11,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from runtime.engine.base import ContainerState
-from runtime.network.namespaces import in_network_of, in_new_network
-from runtime.network.netlink_dump import dump_through
+from runtime.network.namespaces import run_in_netns_of, run_in_new_netns
+from runtime.network.netlink_dump import dump_over_socket
 from runtime.network.nft import netlink
 from runtime.network.nft.errors import NftError
 from runtime.volumes.fence import rules
@@ -35,36 +35,36 @@ class NftFence:
 
     def read(self) -> EnforcedFence:
         with _translate_errors():
-            ends_at_s = rules.decode_end(dump_through(self._kernel, *rules.GET_RULES))
+            ends_at_s = rules.decode_end(dump_over_socket(self._kernel, *rules.GET_RULES))
             return EnforcedFence(self._read_volumes(), max(0.0, ends_at_s - time.time()))
 
     def start_timer(self, length_s: float) -> Timer:
         self._number = (self._number + 1) % _NUMBERS
         timer = Timer(self._number, time.time() + length_s)
         with _translate_errors():
-            netlink.send_change(self._kernel, rules.encode_timer(timer, length_s))
+            netlink.send_transaction(self._kernel, rules.encode_timer(timer, length_s))
         return timer
 
     def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
         with _translate_errors():
-            netlink.send_change(self._kernel, rules.encode_fence(volumes, timer, self._read_volumes()))
+            netlink.send_transaction(self._kernel, rules.encode_fence(volumes, timer, self._read_volumes()))
 
     def lift(self) -> None:
         with _translate_errors():
-            netlink.send_change(self._kernel, rules.encode_removal())
+            netlink.send_transaction(self._kernel, rules.encode_removal())
 
     def release(self) -> None:
         self._kernel.close()
 
     def _read_volumes(self) -> frozenset[str]:
-        return rules.decode_volumes(dump_through(self._kernel, *rules.GET_CHAINS))
+        return rules.decode_volumes(dump_over_socket(self._kernel, *rules.GET_CHAINS))
 
 
 class LinuxKernel:
     """The Linux implementation of `Kernel`."""
 
     def check(self) -> None:
-        with _translate_errors(), closing(in_new_network(netlink.open_socket)) as kernel:
+        with _translate_errors(), closing(run_in_new_netns(netlink.open_socket)) as kernel:
             fence = NftFence(kernel)
             fence.enforce(frozenset({"check"}), fence.start_timer(1.0))
 
@@ -73,12 +73,12 @@ class LinuxKernel:
         unseen = FenceError(f"the daemon does not see the process of {container.name}")
         try:
             with _translate_errors(FileNotFoundError, ProcessLookupError):
-                network = _identify_network(process)
+                network = _get_netns_inode(process)
                 parent = (process / "stat").read_bytes().rpartition(b")")[2].split()[1].decode()
                 # The PID may belong to another machine or PID namespace, or may have been reused.
                 if container.engine_id.encode() not in (process / "cgroup").read_bytes():
                     raise unseen
-                if network in (_identify_network(_THREAD), _identify_network(Path("/proc", parent))):
+                if network in (_get_netns_inode(_THREAD), _get_netns_inode(Path("/proc", parent))):
                     raise FenceError(f"{container.name} has the host's network")
         except (FileNotFoundError, ProcessLookupError) as error:
             raise unseen from error
@@ -86,16 +86,16 @@ class LinuxKernel:
 
     def open(self, container: ContainerState, network: int) -> NftFence:
         def open_socket() -> socket.socket:
-            if _identify_network(_THREAD) != network:
+            if _get_netns_inode(_THREAD) != network:
                 raise ProcessLookupError(0, "the container has exited")
             return netlink.open_socket()
 
         assert container.pid is not None
         with _translate_errors():
-            return NftFence(in_network_of(container.pid, open_socket))
+            return NftFence(run_in_netns_of(container.pid, open_socket))
 
 
-def _identify_network(process: Path) -> int:
+def _get_netns_inode(process: Path) -> int:
     return os.stat(process / "ns/net").st_ino
 
 

@@ -22,7 +22,7 @@ from consensus.model.volume_group import LEASE_S, MAX_LEASE_S, RENEW_S, SYNC_INT
 from consensus.queries.volumes.databases import must_announce_start
 from consensus.queries.volumes.durable_responses import find_sync_interval_s
 from consensus.queries.volumes.volume_groups import explain_unfenceable, find_group, merge_policies
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime import labels
@@ -30,12 +30,12 @@ from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.supervision.problems import record_problem
-from runtime.supervision.restarts import keep_running
+from runtime.supervision.restarts import run_with_restarts
 from runtime.tasks.fences import Fences
-from runtime.volumes.fence.grants import Grants
-from runtime.volumes.fence.interface import FenceError, Kernel
+from runtime.volumes.fence.grants import LeaseRequester
+from runtime.volumes.fence.interface import FenceError, FencingKernel
 from runtime.volumes.fence.networks import Networks
-from runtime.volumes.fence.plan import FencePlan, check_runtime, expects_fence
+from runtime.volumes.fence.plan import FencePlan, check_runtime_supports_fences, expects_fence
 
 log = structlog.get_logger()
 
@@ -57,7 +57,7 @@ _MAX_SEARCH_ATTEMPTS = 3
 """Maximum attempts to find an earlier daemon's fences while the search fails for some container."""
 
 
-class Replicas(Protocol):
+class NodeAgentInterface(Protocol):
     """The interface to the node's agent, which runs the containers."""
 
     @property
@@ -83,8 +83,8 @@ class FenceController(Fences):
         fsm: StateMachine,
         proposer: Proposer,
         engine: Engine,
-        kernel: Kernel,
-        grants: Grants,
+        kernel: FencingKernel,
+        grants: LeaseRequester,
         caught_up: Callable[[], Awaitable[None]],
         reset_clients: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
         obstacle: str = "",
@@ -103,7 +103,7 @@ class FenceController(Fences):
         self._check_at_s = float("inf") if obstacle else float("-inf")
         self._searches = 0 if obstacle else _MAX_SEARCH_ATTEMPTS
         self._networks = Networks(kernel)
-        self._replicas: Replicas | None = None
+        self._replicas: NodeAgentInterface | None = None
         self._containers: Sequence[ContainerState] = ()
         self._surveying, self._changing = trio.Lock(), trio.Lock()
         self._found = trio.Event()
@@ -128,13 +128,13 @@ class FenceController(Fences):
             self._plan = FencePlan(self._fsm.state, self._node_id, is_current=self._is_current)
         return self._plan
 
-    async def run(self, replicas: Replicas) -> None:
+    async def run(self, replicas: NodeAgentInterface) -> None:
         """Run until cancelled. The fences stay in place afterwards, and close when their leases expire."""
         self._replicas = replicas
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(keep_running, "leases", self._keep_renewing)
-                nursery.start_soon(keep_running, "fences", self._reconcile_loop)
+                nursery.start_soon(run_with_restarts, "leases", self._lease_renewal_loop)
+                nursery.start_soon(run_with_restarts, "fences", self._reconcile_loop)
                 await self._caught_up()
                 self._is_current = True
         finally:
@@ -145,16 +145,16 @@ class FenceController(Fences):
 
     # -- leases
 
-    async def _keep_renewing(self) -> None:
+    async def _lease_renewal_loop(self) -> None:
         while True:
             while not (self._networks.by_number or self._closed):
                 await self._found.wait()
                 self._found = trio.Event()
             began_at_s = trio.current_time()
-            is_answered = await self._renew()
+            is_answered = await self._renew_leases()
             await trio.sleep_until(began_at_s + (RENEW_S if is_answered else _RETRY_S))
 
-    async def _renew(self) -> bool:
+    async def _renew_leases(self) -> bool:
         """Renew all leases once, and return whether anybody responded."""
         self._show()
         async with self._changing:
@@ -180,7 +180,7 @@ class FenceController(Fences):
                 self._replicas.on_fence_change(task_id, is_closed=task_id in self._closed)
 
     def was_closed(self, task_id: str, since_s: float) -> bool:
-        task_id, now_s = labels.replica_of(task_id), trio.current_time()
+        task_id, now_s = labels.get_parent_task_id(task_id), trio.current_time()
         networks = (each for each in self._networks.by_number.values() if each.task_id == task_id)
         return any(each.is_closed(now_s) or each.reopened_at_s + _SETTLE_S >= since_s for each in networks)
 
@@ -200,10 +200,10 @@ class FenceController(Fences):
             return
         self._is_stopping, reason = True, "the leader did not grant it in time"
         with trio.move_on_after(_EXTEND_TIMEOUT_S):
-            attempt = await try_command(self._proposer, ExtendLease(node_id=self._node_id, seconds=length_s))
+            attempt = await try_propose(self._proposer, ExtendLease(node_id=self._node_id, seconds=length_s))
             if attempt.is_accepted:
                 self._length_s = length_s
-                while not await self._renew():  # noqa: ASYNC110
+                while not await self._renew_leases():  # noqa: ASYNC110
                     await trio.sleep(_RETRY_S)
                 return
             reason = attempt.problem
@@ -231,18 +231,19 @@ class FenceController(Fences):
         for group in plan.groups:
             if self._should_fence and group.fence == "wanted" and group.unfenced:
                 record_problem("fence_not_armed", group.unfenced, subject=group.volumes[0])
-        summary = plan.fenced, plan.released, self._list_watched(plan)
+        summary = plan.fenced, plan.released, self._list_fenced_containers(plan)
         if summary != self._surveyed or self._searches or self._networks.failures or self._has_unreported_changes(plan):
             self._surveyed = summary if await self._scan_and_report(plan) else None
         return True
 
-    def _list_watched(self, plan: FencePlan) -> set[tuple[str, int | None]]:
+    def _list_fenced_containers(self, plan: FencePlan) -> set[tuple[str, int | None]]:
         """Return the engine IDs and PIDs of the running containers that have or need a fence."""
         known = {network.task_id for network in self._networks.by_number.values()}
         return {
             (container.engine_id, container.pid)
             for task_id, container in ({} if self._replicas is None else self._replicas.running).items()
-            if labels.replica_of(task_id) in known or not plan.fenced.isdisjoint(container.writes | container.reads)
+            if labels.get_parent_task_id(task_id) in known
+            or not plan.fenced.isdisjoint(container.writes | container.reads)
         }
 
     def _has_unreported_changes(self, plan: FencePlan) -> bool:
@@ -260,15 +261,15 @@ class FenceController(Fences):
         return group.fence == "armed" and not group.long_lease_s
 
     def _find_problem(self, plan: FencePlan, group: VolumeGroup) -> str:
-        volumes = plan.select_fenced(group.volumes)
-        return self._obstacle or plan.explain_group(group) or self._networks.find_problem(volumes)
+        volumes = plan.select_fenced_copies(group.volumes)
+        return self._obstacle or plan.explain_arming_blocker(group) or self._networks.find_problem(volumes)
 
     async def _scan_networks(self) -> bool:
         """Scan for networks that need fences. Return False if the engine did not respond or is not checked yet."""
         async with self._surveying:
             if self._make_plan().groups and trio.current_time() >= self._check_at_s:
                 with trio.move_on_after(_LIST_TIMEOUT_S):
-                    await self._check_machine()
+                    await self._check_fence_support()
             is_checked = trio.current_time() < self._check_at_s
             if self._obstacle and not (self._searches or self._networks.by_number):
                 return True
@@ -276,8 +277,8 @@ class FenceController(Fences):
             async with self._changing:
                 plan, starting = self._make_plan(), dict[str, frozenset[str]]()
                 for task_id, volumes in self._starts.items():
-                    replica = labels.replica_of(task_id)
-                    starting[replica] = starting.get(replica, frozenset()) | plan.select_fenced(volumes)
+                    replica = labels.get_parent_task_id(task_id)
+                    starting[replica] = starting.get(replica, frozenset()) | plan.select_fenced_copies(volumes)
                 follow = partial(self._networks.follow, searches=bool(self._searches))
                 await trio.to_thread.run_sync(follow, plan, self._containers, starting, trio.current_time())
             if is_listed and self._searches:
@@ -285,10 +286,10 @@ class FenceController(Fences):
             self._found.set()
             return is_listed and is_checked
 
-    async def _check_machine(self) -> None:
+    async def _check_fence_support(self) -> None:
         try:
             await trio.to_thread.run_sync(self._kernel.check)
-            check_runtime((await self._engine.info()).runtime)
+            check_runtime_supports_fences((await self._engine.info()).runtime)
         except EngineError as error:
             log.debug("fences_not_checked", reason=str(error))
         except FenceError as error:
@@ -318,19 +319,19 @@ class FenceController(Fences):
         try:
             is_listed = await self._scan_networks()
             if any(each.needed != each.enforced or each.lease_s is None for each in self._networks.by_number.values()):
-                await self._renew()
+                await self._renew_leases()
             ids = {group.id for group in plan.groups}
             self._confirmed &= ids
             self._problems_since_s = {key: since_s for key, since_s in self._problems_since_s.items() if key in ids}
             for group in plan.groups:
                 is_due = self._is_current and not self._is_stopping and group.failover is None
                 if is_due and group == self._fsm.state.volume_groups.get(group.id):
-                    await self._report(plan, group, is_complete=is_listed and missed.isdisjoint(group.keys))
+                    await self._report_group_fence(plan, group, is_complete=is_listed and missed.isdisjoint(group.keys))
         finally:
             self._missed = None
         return is_listed
 
-    async def _report(self, plan: FencePlan, group: VolumeGroup, *, is_complete: bool) -> None:
+    async def _report_group_fence(self, plan: FencePlan, group: VolumeGroup, *, is_complete: bool) -> None:
         """Report any change to the group's fence. `is_complete` says whether all its running containers are known."""
         now_s, problem = trio.current_time(), self._find_problem(plan, group)
         is_news = not self._is_reported(group, problem)
@@ -338,13 +339,17 @@ class FenceController(Fences):
             if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _REPORT_AFTER_S:
                 log.warning("fence_not_armed", volumes=group.volumes, reason=problem)
                 report = ReportFence(group=group.id, epoch=group.epoch, problem=problem)
-                if (await try_command(self._proposer, report)).is_accepted:
+                if (await try_propose(self._proposer, report)).is_accepted:
                     self._confirmed.discard(group.id)
             return
         self._problems_since_s.pop(group.id, None)
-        if is_news and is_complete and self._networks.enforces(plan.select_fenced(group.keys), LEASE_S):
+        if (
+            is_news
+            and is_complete
+            and self._networks.are_leases_enforced(plan.select_fenced_copies(group.keys), LEASE_S)
+        ):
             self._confirmed.add(group.id)
-            await try_command(
+            await try_propose(
                 self._proposer, ReportFence(group=group.id, epoch=group.epoch, extended_at=group.extended_at)
             )
 
@@ -354,7 +359,7 @@ class FenceController(Fences):
         # A failover removes the writer's tasks from the state. Reset their clients before the container stops: Docker
         # then deletes the connection tracking entries for its address, and the clients that its fence left waiting
         # could no longer be found.
-        if labels.replica_of(task_id) not in self._fsm.state.tasks:
+        if labels.get_parent_task_id(task_id) not in self._fsm.state.tasks:
             await self._reset_clients()
 
     def needs_holder(self, spec: AppSpec) -> bool:
@@ -363,17 +368,19 @@ class FenceController(Fences):
 
     @asynccontextmanager
     async def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
-        replica, volumes = labels.replica_of(task_id), frozenset(mount.name for mount in spec.all_volumes)
+        replica, volumes = labels.get_parent_task_id(task_id), frozenset(mount.name for mount in spec.all_volumes)
         if labels.side_container_name(task_id) != NETWORK_HOLDER:
-            await self._announce_server(replica)
-        if labels.side_container_name(task_id) == NETWORK_HOLDER and replica in map(labels.replica_of, self._starts):
+            await self._record_new_database_server(replica)
+        if labels.side_container_name(task_id) == NETWORK_HOLDER and replica in map(
+            labels.get_parent_task_id, self._starts
+        ):
             raise NetworkNotReady("waits for a container that is still in the previous network")
         if not volumes:
             yield
             return
         try:
             self._starts[task_id] = volumes
-            if not await self._admit(engine_id, spec, volumes):
+            if not await self._ensure_fence_before_start(engine_id, spec, volumes):
                 del self._starts[task_id]
                 self._unfenced_starts[task_id] = volumes
                 if self._missed is not None:
@@ -383,44 +390,44 @@ class FenceController(Fences):
             self._starts.pop(task_id, None)
             self._unfenced_starts.pop(task_id, None)
 
-    async def _announce_server(self, replica: str) -> None:
+    async def _record_new_database_server(self, replica: str) -> None:
         """Record in the cluster that a database's new server may commit without its standby.
 
         Raises NetworkNotReady if that fails.
         """
         task = self._fsm.state.tasks.get(replica)
         if task is not None and must_announce_start(self._fsm.state, task):
-            attempt = await try_command(self._proposer, UnconfirmWalStream(task.app, self._node_id))
+            attempt = await try_propose(self._proposer, UnconfirmWalStream(task.app, self._node_id))
             if not attempt.is_accepted:
                 raise NetworkNotReady(f"waits for the leader to record the database's new server: {attempt.problem}")
 
-    async def _admit(self, engine_id: str, spec: AppSpec, volumes: frozenset[str]) -> bool:
+    async def _ensure_fence_before_start(self, engine_id: str, spec: AppSpec, volumes: frozenset[str]) -> bool:
         """Return whether the container will start behind an open fence.
 
         Raises NetworkNotReady if it needs one that is not available yet.
         """
-        if not self._list_groups(volumes):
+        if not self._list_fenced_groups(volumes):
             return False
         problem = self._obstacle or (f"the replica {reason}" if (reason := explain_unfenceable(spec)) else "")
         if not problem:
-            if not self._make_plan().select_fenced(volumes):
+            if not self._make_plan().select_fenced_copies(volumes):
                 return False
             holder = (await self._engine.inspect(engine_id)).network_of
             if holder is None:
                 raise NetworkNotReady("waits for a network with a fence")
             await self._scan_networks()
-            await self._renew()
-            needed = self._make_plan().select_fenced(volumes)
+            await self._renew_leases()
+            needed = self._make_plan().select_fenced_copies(volumes)
             network = next((each for each in self._networks.by_number.values() if holder in each.engine_ids), None)
             if network is not None and needed <= network.enforced and not network.is_closed(trio.current_time()):
                 return True
             problem = self._obstacle or self._networks.find_problem(needed)
             if not problem:
                 raise NetworkNotReady("waits for the leader's lease on its volumes")
-        if any(not group.unfenced or group.id in self._confirmed for group in self._list_groups(volumes)):
+        if any(not group.unfenced or group.id in self._confirmed for group in self._list_fenced_groups(volumes)):
             raise NetworkNotReady(f"waits until its volumes no longer fail over automatically: {problem}")
         return False
 
-    def _list_groups(self, volumes: frozenset[str]) -> list[VolumeGroup]:
+    def _list_fenced_groups(self, volumes: frozenset[str]) -> list[VolumeGroup]:
         groups = (find_group(self._fsm.state, name) for name in volumes)
         return [group for group in groups if group is not None and group.fence != "off"]

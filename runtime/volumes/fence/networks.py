@@ -1,8 +1,8 @@
 """Finds the container networks that need fences, and performs the steps of a lease renewal.
 
 A fence blocks a replica's traffic when the lease on its volumes expires. All side effects and clock reads go through
-the `Kernel`, so this code can run in a simulation. The methods block, and must be called one at a time. Times may come
-from any monotonic clock.
+the `FencingKernel`, so this code can run in a simulation. The methods block, and must be called one at a time. Times
+may come from any monotonic clock.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from consensus.model.copy_record import is_pooled
 from consensus.model.task import NETWORK_HOLDER
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.volumes.fence.interface import Fence, FenceError, Kernel, Timer
+from runtime.volumes.fence.interface import Fence, FenceError, FencingKernel, Timer
 from runtime.volumes.fence.plan import FencePlan, is_granted
 from runtime.volumes.mounting.uses import ALIVE
 
@@ -57,7 +57,7 @@ class Renewal(Struct, frozen=True):
     timers: Mapping[int, Timer]
 
 
-class Failure(Struct, frozen=True):
+class FenceFailure(Struct, frozen=True):
     """Why a replica's network could not be found, or its fence not lifted. `needed` is as in `Network`."""
 
     needed: frozenset[str]
@@ -72,10 +72,10 @@ class Networks:
         failures: the failures from the last call of `follow`, by task ID.
     """
 
-    def __init__(self, kernel: Kernel) -> None:
+    def __init__(self, kernel: FencingKernel) -> None:
         self._kernel = kernel
         self.by_number: Mapping[int, Network] = {}
-        self.failures: Mapping[str, Failure] = {}
+        self.failures: Mapping[str, FenceFailure] = {}
 
     def follow(
         self,
@@ -96,10 +96,10 @@ class Networks:
         replicas: dict[str, list[ContainerState]] = {}
         for container in containers:
             if container.status in ALIVE and labels.TASK in container.labels:
-                replicas.setdefault(labels.replica_of(container.labels[labels.TASK]), []).append(container)
-        by_task = plan.map_tasks()
+                replicas.setdefault(labels.get_parent_task_id(container.labels[labels.TASK]), []).append(container)
+        by_task = plan.map_fenced_copies_by_task()
         known_tasks = {network.task_id for network in self.by_number.values()}
-        opened, found, failures = dict(self.by_number), dict[int, Network](), dict[str, Failure]()
+        opened, found, failures = dict(self.by_number), dict[int, Network](), dict[str, FenceFailure]()
         for task_id, members in replicas.items():
             mounted = frozenset[str]().union(*(each.writes | each.reads for each in members))
             planned = by_task.get(task_id, frozenset()) | starting.get(task_id, frozenset())
@@ -112,7 +112,7 @@ class Networks:
                     network = found.get(number) or replace(opened[number], engine_ids=frozenset())
                     found[number] = replace(network, engine_ids=network.engine_ids | {container.engine_id})
                 except FenceError as error:
-                    failures[task_id] = Failure(needed, str(error))
+                    failures[task_id] = FenceFailure(needed, str(error))
             for number, network in opened.items():
                 # After a failure, it is not known which networks are gone.
                 if network.task_id == task_id and (number in found or task_id in failures):
@@ -126,7 +126,7 @@ class Networks:
                         network.fence.lift()
                     del found[number]
             except FenceError as error:
-                failures[network.task_id] = Failure(frozenset(), str(error))
+                failures[network.task_id] = FenceFailure(frozenset(), str(error))
         self.by_number, self.failures = found, failures
         for number in opened.keys() - found.keys():
             opened[number].fence.release()
@@ -189,10 +189,10 @@ class Networks:
 
     def find_problem(self, volumes: frozenset[str]) -> str:
         """Return why a replica with one of these volumes cannot be fenced, or "" if no problem is known."""
-        known: list[Failure | Network] = [*self.failures.values(), *self.by_number.values()]
+        known: list[FenceFailure | Network] = [*self.failures.values(), *self.by_number.values()]
         return next((each.problem for each in known if each.problem and each.needed & volumes), "")
 
-    def enforces(self, volumes: frozenset[str], longest_s: float) -> bool:
+    def are_leases_enforced(self, volumes: frozenset[str], longest_s: float) -> bool:
         """Return whether all replicas with one of these volumes have fences with leases of at most `longest_s`."""
         networks = (each for each in self.by_number.values() if each.needed & volumes)
         return not self.find_problem(volumes) and all(

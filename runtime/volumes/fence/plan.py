@@ -47,12 +47,12 @@ class FencePlan:
         failing = {name for name, group in groups.items() if group.failover is not None}
         self.released = frozenset(self.copies.keys() - self.fenced - failing if is_current else ())
 
-    def select_fenced(self, volumes: Iterable[str]) -> frozenset[str]:
+    def select_fenced_copies(self, volumes: Iterable[str]) -> frozenset[str]:
         """Return the copies that need a lease among `volumes`, which are given by their cluster names."""
         copies = (find_live_copy(self.state, name, self._node_id) for name in volumes)
         return self.fenced.intersection(copy.engine_name for copy in copies if copy is not None)
 
-    def map_tasks(self) -> dict[str, frozenset[str]]:
+    def map_fenced_copies_by_task(self) -> dict[str, frozenset[str]]:
         """Return the copies that need a lease and that each task's containers will mount, by task ID."""
         planned: dict[str, frozenset[str]] = {}
         for name in self.fenced:
@@ -78,7 +78,7 @@ class FencePlan:
             kept &= mounted | self.fenced
         return kept | planned | (mounted & self.fenced)
 
-    def explain_group(self, group: VolumeGroup) -> str:
+    def explain_arming_blocker(self, group: VolumeGroup) -> str:
         """Return why the cluster state prevents the group's fence from being armed, or "" if nothing does."""
         if outside := [name for name in group.volumes if not is_in_pool(self.state, name)]:
             return f"volume {short(outside[0])!r} is not in the storage pool yet"
@@ -97,7 +97,7 @@ def expects_fence(state: State, volume: str) -> bool:
     return policy is not None and policy.copies > 1 and policy.failover == "auto"
 
 
-def check_runtime(runtime: str) -> None:
+def check_runtime_supports_fences(runtime: str) -> None:
     """Raise FenceError unless the runtime uses the host kernel's network stack, unlike gVisor and Kata."""
     if runtime and not any(name in runtime for name in _PLAIN_RUNTIMES):
         raise FenceError(f"the engine's runtime {runtime!r} may bypass the kernel's packet filter")

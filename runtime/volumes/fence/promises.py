@@ -30,7 +30,7 @@ from runtime.volumes.results import VolumeBusy
 _PROMISE_LENGTH_S = LEASE_S * CLOCK_RATIO
 
 
-class Promises:
+class MirrorPromises:
     """Handles a mirror's PROMISE calls, and enforces its promises not to be promoted during a failover.
 
     The promises are enforced in the MIRROR_STATUS and PREPARE services. `report` and `prepare` do the remaining work of
@@ -54,8 +54,8 @@ class Promises:
         self._inherited_until_s = trio.current_time() + _PROMISE_LENGTH_S
         self._until_s: dict[str, float] = {}
         """When each promise expires, by volume key. A volume keeps its key when its group is re-created."""
-        nodes.serve(PROMISE, self._promise)
-        nodes.serve(MIRROR_STATUS, self._report)
+        nodes.serve(PROMISE, self._handle_promise_request)
+        nodes.serve(MIRROR_STATUS, self._handle_status_request)
         nodes.serve(PREPARE, self._prepare)
 
     def begin(self) -> None:
@@ -70,7 +70,7 @@ class Promises:
         group = self._get_state().volume_groups.get(group_id)
         return self._is_current and group is not None and group.epoch == epoch and group.failover is None
 
-    async def _promise(self, request: PromiseRequest) -> list[str]:
+    async def _handle_promise_request(self, request: PromiseRequest) -> list[str]:
         state, promised = self._get_state(), []
         if not self._is_current or state.feature_level < WRITERS_STAY_UP:
             return []
@@ -87,7 +87,7 @@ class Promises:
     def _remaining_s(self, key: str) -> float:
         return self._until_s.get(key, self._inherited_until_s) - trio.current_time()
 
-    async def _report(self, keys: list[str]) -> dict[str, MirrorStatus]:
+    async def _handle_status_request(self, keys: list[str]) -> dict[str, MirrorStatus]:
         rounds, state = await self._report_rounds(keys), self._get_state()
         if state.feature_level < WRITERS_STAY_UP:
             return rounds

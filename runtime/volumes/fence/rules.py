@@ -25,7 +25,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 
-from runtime.network.netlink_messages import NESTED, attribute, attributes, nested
+from runtime.network.netlink_messages import NESTED, encode_attribute, encode_nested, parse_attributes
 from runtime.network.nft.encoding import Change, encode_batch, encode_change, encode_expression, number, request, text
 from runtime.volumes.fence.interface import Timer
 
@@ -56,31 +56,36 @@ GET_RULES = request(_GET_RULE, _INET, _IN_TABLE)
 
 def encode_timer(timer: Timer, length_s: float) -> bytes:
     """Return the transaction that starts a timer. It fails if a timer with that number is already running."""
-    key = nested(1, attribute(1, struct.pack("=I", timer.number)))
-    element = nested(1, key, attribute(4, _TIME.pack(max(1, int(length_s * 1000)))))
+    key = encode_nested(1, encode_attribute(1, struct.pack("=I", timer.number)))
+    element = encode_nested(1, key, encode_attribute(4, _TIME.pack(max(1, int(length_s * 1000)))))
     return encode_batch(
-        [*_add_table(), _change(_NEW_ELEMENTS, _CREATE | _EXCLUSIVE, text(2, _TIMERS), nested(3, element))]
+        [
+            *_encode_table_creation(),
+            _encode_table_change(_NEW_ELEMENTS, _CREATE | _EXCLUSIVE, text(2, _TIMERS), encode_nested(3, element)),
+        ]
     )
 
 
 def encode_fence(volumes: frozenset[str], timer: Timer | None, before: frozenset[str]) -> bytes:
     """Return the transaction for `Fence.enforce`. `before` holds the volumes currently in the kernel's fence."""
-    changes = [*_add_table(), _change(_DELETE_RULE, 0)]
-    changes += (_change(_DELETE_CHAIN, 0, text(3, _VOLUME + name)) for name in sorted(before - volumes))
-    changes += (_change(_NEW_CHAIN, _CREATE, text(3, _VOLUME + name)) for name in sorted(volumes - before))
-    lease = None if timer is None else _match_timer(timer)
+    changes = [*_encode_table_creation(), _encode_table_change(_DELETE_RULE, 0)]
+    changes += (_encode_table_change(_DELETE_CHAIN, 0, text(3, _VOLUME + name)) for name in sorted(before - volumes))
+    changes += (_encode_table_change(_NEW_CHAIN, _CREATE, text(3, _VOLUME + name)) for name in sorted(volumes - before))
+    lease = None if timer is None else _encode_timer_match(timer)
     for chain, hook, link in _CHAINS:
-        base = nested(4, number(1, hook), number(2, _PRIORITY)), number(5, _DROP), text(7, "filter")
-        changes.append(_change(_NEW_CHAIN, _CREATE, text(3, chain), *base))
-        changes.append(_accept(chain, _load(link) + _compare(_EQUAL, struct.pack("=I", _LOOPBACK))))
+        base = encode_nested(4, number(1, hook), number(2, _PRIORITY)), number(5, _DROP), text(7, "filter")
+        changes.append(_encode_table_change(_NEW_CHAIN, _CREATE, text(3, chain), *base))
+        changes.append(
+            _encode_accept_rule(chain, _load(link) + _encode_comparison(_EQUAL, struct.pack("=I", _LOOPBACK)))
+        )
         if lease is not None:
-            changes.append(_accept(chain, lease))
+            changes.append(_encode_accept_rule(chain, lease))
     return encode_batch(changes)
 
 
 def encode_removal() -> bytes:
     """Return the transaction that removes the table, if there is one."""
-    return encode_batch([_change(_NEW_TABLE, _CREATE), _change(_DELETE_TABLE, 0)])
+    return encode_batch([_encode_table_change(_NEW_TABLE, _CREATE), _encode_table_change(_DELETE_TABLE, 0)])
 
 
 def decode_volumes(chains: Iterable[bytes]) -> frozenset[str]:
@@ -92,7 +97,7 @@ def decode_volumes(chains: Iterable[bytes]) -> frozenset[str]:
 def decode_end(rules: Iterable[bytes]) -> float:
     """Return the lease's expiry in Unix seconds from the responses to `GET_RULES`, or 0 if there is no lease."""
     for rule in _decode_fence_objects(rules):
-        for _, encoded in attributes(rule.get(4, b"")):
+        for _, encoded in parse_attributes(rule.get(4, b"")):
             expression = _decode(encoded)
             if expression[1] == b"cmp\0" and len(value := _decode(_decode(expression[2])[3])[1]) == _TIME.size:
                 return int.from_bytes(value) / 1e9
@@ -105,36 +110,43 @@ def _decode_fence_objects(answers: Iterable[bytes]) -> Iterator[dict[int, bytes]
 
 
 def _decode(data: bytes) -> dict[int, bytes]:
-    return {kind & ~NESTED: value for kind, value in attributes(data)}
+    return {kind & ~NESTED: value for kind, value in parse_attributes(data)}
 
 
-def _change(kind: int, flags: int, *fields: bytes) -> Change:
+def _encode_table_change(kind: int, flags: int, *fields: bytes) -> Change:
     return encode_change(kind, flags, _INET, _IN_TABLE, *fields)
 
 
-def _add_table() -> list[Change]:
+def _encode_table_creation() -> list[Change]:
     timers = text(2, _TIMERS), number(3, _HAS_TIMEOUTS), number(4, _MARK_TYPE), number(5, 4), number(10, 1)
-    return [_change(_NEW_TABLE, _CREATE), _change(_NEW_SET, _CREATE, *timers)]
+    return [_encode_table_change(_NEW_TABLE, _CREATE), _encode_table_change(_NEW_SET, _CREATE, *timers)]
 
 
-def _accept(chain: str, matches: bytes) -> Change:
-    verdict = encode_expression("immediate", number(1, _VERDICT), nested(2, nested(2, number(1, _ACCEPT))))
-    return _change(_NEW_RULE, _CREATE | _APPEND, text(2, chain), nested(4, matches, verdict))
+def _encode_accept_rule(chain: str, matches: bytes) -> Change:
+    verdict = encode_expression(
+        "immediate", number(1, _VERDICT), encode_nested(2, encode_nested(2, number(1, _ACCEPT)))
+    )
+    return _encode_table_change(_NEW_RULE, _CREATE | _APPEND, text(2, chain), encode_nested(4, matches, verdict))
 
 
 def _load(key: int) -> bytes:
     return encode_expression("meta", number(2, key), number(1, _REGISTER))
 
 
-def _compare(operator: int, value: bytes) -> bytes:
-    return encode_expression("cmp", number(1, _REGISTER), number(2, operator), nested(3, attribute(1, value)))
+def _encode_comparison(operator: int, value: bytes) -> bytes:
+    return encode_expression(
+        "cmp", number(1, _REGISTER), number(2, operator), encode_nested(3, encode_attribute(1, value))
+    )
 
 
-def _match_timer(timer: Timer) -> bytes:
+def _encode_timer_match(timer: Timer) -> bytes:
     in_place = number(1, _REGISTER), number(2, _REGISTER)
     swap = encode_expression("byteorder", *in_place, number(3, _TO_BIG_ENDIAN), number(4, 8), number(5, 8))
-    is_early = _load(_TIME_NS) + swap + _compare(_LESS, _TIME.pack(int(timer.ends_at_s * 1e9)))
+    is_early = _load(_TIME_NS) + swap + _encode_comparison(_LESS, _TIME.pack(int(timer.ends_at_s * 1e9)))
     # nft cannot list a rule that looks up a constant, so the number is computed from a field of the packet.
-    operands = nested(4, attribute(1, bytes(4))), nested(5, attribute(1, struct.pack("=I", timer.number)))
+    operands = (
+        encode_nested(4, encode_attribute(1, bytes(4))),
+        encode_nested(5, encode_attribute(1, struct.pack("=I", timer.number))),
+    )
     key = _load(_MARK) + encode_expression("bitwise", *in_place, number(3, 4), *operands)
     return is_early + key + encode_expression("lookup", text(1, _TIMERS), number(2, _REGISTER))

@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from consensus import durable
-from consensus.model.copy_record import unique_name
+from consensus.model.copy_record import make_unique_engine_name
 from consensus.model.volume import Volume
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
@@ -49,7 +49,7 @@ class FolderCopies:
         """
         if (version := self._store.find_version(volume)) is None:
             raise VolumeBusy(f"waits for the files of volume {volume.name!r}, which `hivemind stack deploy` sends")
-        name = unique_name(*self._ids, volume.name, version.digest)
+        name = make_unique_engine_name(*self._ids, volume.name, version.digest)
         async with self._locks[name]:
             self._asked.set()
             found = await self._engine.create_volume(name, labels=self._labels, options={})

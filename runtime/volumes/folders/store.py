@@ -32,8 +32,8 @@ from runtime.volumes.directories import replace_contents
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync.folder_plan import SyncReport
-from runtime.volumes.sync.folder_sync import compare_with_base, sync_folder
-from runtime.volumes.sync.sync_base import locate_base
+from runtime.volumes.sync.folder_sync import compare_with_last_sync, sync_folder
+from runtime.volumes.sync.sync_base import get_sync_record_path
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
 _CONFIG = "application/vnd.oci.empty.v1+json"
@@ -73,9 +73,9 @@ class FolderStore:
         with _translate_errors(volume):
             async with self._make_directory() as files:
                 if version is not None:
-                    await self._fetch_base(volume, version, locate_base(files))
+                    await self._fetch_base(volume, version, get_sync_record_path(files))
                 if dry_run:
-                    return await trio.to_thread.run_sync(compare_with_base, files, read)
+                    return await trio.to_thread.run_sync(compare_with_last_sync, files, read)
                 if version is not None:
                     await self.unpack(volume, version, files)
                 sync = partial(sync_folder, files, read, dry_run=False, created_at_s=0.0)
@@ -104,7 +104,7 @@ class FolderStore:
         layers = () if manifest is None else parse_manifest(manifest).layers
         if (digest := next((layer.digest for layer in layers if layer.media_type == kind), None)) is None:
             raise VolumeNotHere(f"image {volume.image} has no files of a volume: remove it, and deploy again")
-        async with self._content.open_from(digest, 0, version.holders) as blob:
+        async with self._content.open_blob_from_holders(digest, 0, version.holders) as blob:
             yield blob.pieces
 
     async def _fetch_base(self, volume: Volume, version: ImageVersion, path: Path) -> None:
@@ -121,7 +121,7 @@ class FolderStore:
                 write_archive(files, cast(Callable[[bytes], None], file.write), "zstd")
 
         await trio.to_thread.run_sync(pack)
-        parts = {_CONFIG: config, _ARCHIVE: archive, _BASE: locate_base(files)}
+        parts = {_CONFIG: config, _ARCHIVE: archive, _BASE: get_sync_record_path(files)}
         first, *layers = [await self._store(volume, path, kind) for kind, path in parts.items()]
         manifest = {"schemaVersion": 2, "mediaType": OCI_MANIFEST, "artifactType": _BASE, "config": first}
         now = self.find_version(volume)

@@ -67,7 +67,7 @@ def list_changes(
             file = (kept if name in news else base) / path
             kind: ChangeKind = "deleted" if name not in news else "modified" if name in olds else "missing"
             if kind == "modified":
-                is_listed = not _are_equal(file, base / path, checkpoint)
+                is_listed = not _are_files_equal(file, base / path, checkpoint)
             else:
                 # List a directory only if it is empty. Otherwise its files represent it.
                 is_listed = not ((is_folder or was_folder) and _list_entries(file))
@@ -84,7 +84,7 @@ def _list_entries(folder: Path) -> dict[str, bool]:
         return {each.name: each.is_dir(follow_symlinks=False) for each in wanted}
 
 
-def _are_equal(one: Path, other: Path, checkpoint: Callable[[], None]) -> bool:
+def _are_files_equal(one: Path, other: Path, checkpoint: Callable[[], None]) -> bool:
     new, old = one.lstat(), other.lstat()
     if (new.st_mode, new.st_uid, new.st_gid) != (old.st_mode, old.st_uid, old.st_gid):
         return False

@@ -14,16 +14,16 @@ from contextlib import suppress
 from pathlib import Path
 
 from runtime.volumes.archives.attributes import attributes
-from runtime.volumes.browsing import open_directory, open_regular
+from runtime.volumes.browsing import open_directory, open_regular_file
 from runtime.volumes.results import PathMissing, PathRefused
 
 
 def list_digests(root: Path, paths: Iterable[bytes]) -> list[str]:
     """Return a content fingerprint for each path, or "" if the path does not exist. Raises OSError."""
-    return [_digest(root, os.fsdecode(path)) for path in paths]
+    return [_fingerprint_path(root, os.fsdecode(path)) for path in paths]
 
 
-def _digest(root: Path, path: str) -> str:
+def _fingerprint_path(root: Path, path: str) -> str:
     *parents, name = path.split("/")
     try:
         with open_directory(root, parents) as folder:
@@ -32,7 +32,7 @@ def _digest(root: Path, path: str) -> str:
                 return "directory"
             if stat.S_ISLNK(mode):
                 return f"link {os.readlink(name, dir_fd=folder)!a}"
-            with os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb") as file:
+            with os.fdopen(open_regular_file(folder, name, path, os.O_RDONLY), "rb") as file:
                 return hashlib.file_digest(file, "sha256").hexdigest()
     except (FileNotFoundError, PathMissing):
         return ""

@@ -27,7 +27,7 @@ from consensus.commands import ReportComparisons
 from consensus.model.copy_record import Comparison, FailoverBase, KeptCopy
 from consensus.model.namespace import short
 from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.replica.background_proposals import retry_until_committed, try_command
+from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import Engine
@@ -86,8 +86,8 @@ class KeptFiles:
         self._caught_up = caught_up
         self._comparing = trio.Semaphore(2)
         self._recovering = trio.Lock()
-        nodes.serve(LIST_KEPT, self._list)
-        nodes.serve(RECOVER_KEPT, self._recover)
+        nodes.serve(LIST_KEPT, self._handle_list_changes)
+        nodes.serve(RECOVER_KEPT, self._recover_missing_files)
         nodes.serve(_DIGESTS, self._list_live_digests)
         nodes.serve_streaming(PACK_KEPT, self._pack_selection)
         nodes.serve_streaming(_ADD_MISSING, self._add_missing)
@@ -106,38 +106,45 @@ class KeptFiles:
                         by_stack[copy.namespace].append(copy)
                 workers.update(
                     {
-                        frozenset((copy.id, copy.base) for copy in due): (f"stack {name}", partial(self._report, due))
+                        frozenset((copy.id, copy.base) for copy in due): (
+                            f"stack {name}",
+                            partial(self._compare_and_report, due),
+                        )
                         for name, due in by_stack.items()
                         if all(copy.found for copy in due)
                     }
                 )
                 # Pin the base snapshots: this node is now a mirror, and would delete its old snapshots on receiving a
                 # new one.
-                bases = [self._locate_base(copy.base) for due in by_stack.values() for copy in due if copy.base]
+                bases = [
+                    self._get_base_snapshot_path(copy.base) for due in by_stack.values() for copy in due if copy.base
+                ]
                 with self._store.pin(bases):
                     await self._fsm.wait_for_change(kept_copies=copies)
 
-    async def _report(self, copies: Sequence[KeptCopy]) -> None:
+    async def _compare_and_report(self, copies: Sequence[KeptCopy]) -> None:
         await self._caught_up()
         results = {}
         for copy in copies:
             try:
-                results[copy.id] = await self._compare(copy)
+                results[copy.id] = await self._compare_with_base_snapshot(copy)
             except (OSError, PoolUnavailable, VolumeError) as error:
                 log.warning("kept_copy_not_compared", copy=copy.id, reason=str(error))
                 results[copy.id] = Comparison(problem=getattr(error, "strerror", None) or str(error))
         await retry_until_committed(self._proposer, ReportComparisons(self._nodes.node_id, results))
 
-    async def _compare(self, copy: KeptCopy) -> Comparison:
+    async def _compare_with_base_snapshot(self, copy: KeptCopy) -> Comparison:
         assert copy.base is not None
         await self._wait_until_unused(copy)
         await self._store.pool.open()
-        base, skipped = self._locate_base(copy.base), copy.base.databases
+        base, skipped = self._get_base_snapshot_path(copy.base), copy.base.databases
         if "" not in skipped and not base.exists():
             raise VolumeNotHere("its node no longer has the snapshot that was promoted")
-        found = list_changes(self._locate(copy), base, skipped, trio.from_thread.check_cancelled)
+        found = list_changes(self._get_subvolume_path(copy), base, skipped, trio.from_thread.check_cancelled)
         async with self._comparing:
-            changes = await trio.to_thread.run_sync(lambda: sorted(islice(found, MAX_CHANGES + 1), key=_rank))
+            changes = await trio.to_thread.run_sync(
+                lambda: sorted(islice(found, MAX_CHANGES + 1), key=_change_sort_key)
+            )
         if len(changes) > MAX_CHANGES:
             raise VolumeError(f"more than {MAX_CHANGES} files differ")
         is_identical = not changes and not skipped
@@ -173,12 +180,14 @@ class KeptFiles:
             for change, live in zip(part, digests, strict=True):
                 if not live:
                     left.append(change)
-                elif [live] != await trio.to_thread.run_sync(list_digests, self._locate(copy), [change.path]):
+                elif [live] != await trio.to_thread.run_sync(
+                    list_digests, self._get_subvolume_path(copy), [change.path]
+                ):
                     left.append(replace(change, kind="modified"))
-        return sorted(left, key=_rank)
+        return sorted(left, key=_change_sort_key)
 
     async def _save(self, copy: KeptCopy, changes: list[Change]) -> Comparison:
-        await trio.to_thread.run_sync(durable.write, self._locate_list(copy), msgspec.msgpack.encode(changes))
+        await trio.to_thread.run_sync(durable.write, self._get_change_list_path(copy), msgspec.msgpack.encode(changes))
         counts = Counter(each.kind for each in changes)
         return Comparison(missing=counts["missing"], modified=counts["modified"], deleted=counts["deleted"])
 
@@ -186,18 +195,18 @@ class KeptFiles:
         if (copy := self._fsm.state.kept_copies.get(copy_id)) is None:
             raise VolumeNotHere(f"kept copy {copy_id} was deleted or restored")
         try:
-            stored = await trio.to_thread.run_sync(self._locate_list(copy).read_bytes)
+            stored = await trio.to_thread.run_sync(self._get_change_list_path(copy).read_bytes)
             return copy, msgspec.msgpack.decode(stored, type=list[Change])
         except (OSError, msgspec.DecodeError) as error:
             raise VolumeError(f"the list of changes of kept copy {copy_id} cannot be read: {error}") from error
 
-    def _locate(self, copy: KeptCopy) -> Path:
+    def _get_subvolume_path(self, copy: KeptCopy) -> Path:
         return self._store.pool.get_subvolume(copy.engine_name)
 
-    def _locate_list(self, copy: KeptCopy) -> Path:
-        return self._locate(copy).with_name("unreplicated.msgpack")
+    def _get_change_list_path(self, copy: KeptCopy) -> Path:
+        return self._get_subvolume_path(copy).with_name("unreplicated.msgpack")
 
-    def _locate_base(self, base: FailoverBase) -> Path:
+    def _get_base_snapshot_path(self, base: FailoverBase) -> Path:
         return self._store.get_folder(base.key) / base.snapshot
 
     def _find_writer(self, copy: KeptCopy) -> str:
@@ -210,35 +219,39 @@ class KeptFiles:
 
     # -- user requests
 
-    async def _list(self, request: KeptSelection) -> KeptChanges:
+    async def _handle_list_changes(self, request: KeptSelection) -> KeptChanges:
         _, changes = await self._load(request.copy_id)
-        changes = await trio.to_thread.run_sync(_select, changes, request.paths)
+        changes = await trio.to_thread.run_sync(_select_changes_under, changes, request.paths)
         return KeptChanges(changes[:MAX_ENTRIES], len(changes))
 
     @asynccontextmanager
     async def _pack_selection(self, request: KeptSelection) -> AsyncIterator[AsyncIterator[bytes]]:
         copy, changes = await self._load(request.copy_id)
-        async with self._pack(copy, await trio.to_thread.run_sync(_select, changes, request.paths)) as pieces:
+        async with self._pack_changed_files(
+            copy, await trio.to_thread.run_sync(_select_changes_under, changes, request.paths)
+        ) as pieces:
             yield pieces
 
-    def _pack(self, copy: KeptCopy, changes: Iterable[Change]) -> Download:
+    def _pack_changed_files(self, copy: KeptCopy, changes: Iterable[Change]) -> Download:
         paths = [os.fsdecode(each.path) for each in changes if each.kind != "deleted"]
         return self._data.backup(copy.volume, "gzip", kept=copy.engine_name, make_writer=partial(_PartialTar, paths))
 
-    async def _recover(self, request: KeptSelection) -> int:
+    async def _recover_missing_files(self, request: KeptSelection) -> int:
         async with self._recovering:
             copy, changes = await self._load(request.copy_id)
             chosen = [
-                each for each in await trio.to_thread.run_sync(_select, changes, request.paths) if each.is_recoverable
+                each
+                for each in await trio.to_thread.run_sync(_select_changes_under, changes, request.paths)
+                if each.is_recoverable
             ]
             if chosen:
-                async with self._pack(copy, chosen) as pieces:
+                async with self._pack_changed_files(copy, chosen) as pieces:
                     await self._nodes.call_streaming(self._find_writer(copy), _ADD_MISSING, copy.volume, pieces)
             with disk_errors(copy.volume):
                 left = await self._check_against_volume(copy, changes)
                 comparison = await self._save(copy, left)
             if copy.comparison is not None and copy.comparison.may_be_newer:
-                attempt = await try_command(self._proposer, ReportComparisons(copy.node_id, {copy.id: comparison}))
+                attempt = await try_propose(self._proposer, ReportComparisons(copy.node_id, {copy.id: comparison}))
                 if not attempt.is_accepted:
                     raise VolumeBusy(f"the files were copied, but that was not recorded: {attempt.problem}; try again")
             return len({each.path for each in chosen} - {each.path for each in left})
@@ -266,7 +279,7 @@ class KeptFiles:
             finally:
                 remove_tree(staged)
 
-        async with self._data.editing(name) as directory:
+        async with self._data.open_for_editing(name) as directory:
             await trio.to_thread.run_sync(add, directory)
 
 
@@ -281,11 +294,11 @@ class _PartialTar(TarWriter):
         return [each for each in super()._add(name) if f"{name}/{each}" in self._names]
 
 
-def _rank(change: Change) -> tuple[bool, bytes]:
+def _change_sort_key(change: Change) -> tuple[bool, bytes]:
     return not change.is_recoverable, change.path
 
 
-def _select(changes: list[Change], paths: Sequence[str]) -> list[Change]:
+def _select_changes_under(changes: list[Change], paths: Sequence[str]) -> list[Change]:
     """Return the changes at or below `paths`, or all if `paths` is empty. Raises PathMissing."""
     wanted = {Path(path) for path in paths}
     if not wanted:

@@ -45,7 +45,7 @@ async def fill_volume(
             await trio.to_thread.run_sync(replace_contents, Path(volume.path), unpack)
             return
         await engine.ensure_image(HOLDER_IMAGE)
-        repack = partial(_repack, source, partial(_rebase_member, path, skipped, HELPER_MOUNT_PATH.lstrip("/")))
+        repack = partial(_repack_tar, source, partial(_rebase_member, path, skipped, HELPER_MOUNT_PATH.lstrip("/")))
         async with (
             helper_container(engine, volume, f"{volume.name}.to", labels) as writer,
             produce_in_thread(repack) as chunks,
@@ -67,15 +67,15 @@ def _rebase_member(path: str, skipped: Sequence[str], top: str, member: tarfile.
     return not any(is_within(f"{path}/{inner}", each) for each in skipped)
 
 
-def _repack(source: IO[bytes], admit: Admit, write: Callable[[bytes], None]) -> None:
-    with translate_archive_errors(), tarfile.open(fileobj=_Sink(write), mode="w|", bufsize=1 << 18) as packed:
+def _repack_tar(source: IO[bytes], admit: Admit, write: Callable[[bytes], None]) -> None:
+    with translate_archive_errors(), tarfile.open(fileobj=_CallbackWriter(write), mode="w|", bufsize=1 << 18) as packed:
         for tar, member in walk_archive(source):
             if admit(member):
                 packed.addfile(member, tar.extractfile(member) if member.isreg() else None)
                 packed.members.clear()  # type: ignore[attr-defined]
 
 
-class _Sink(io.RawIOBase):
+class _CallbackWriter(io.RawIOBase):
     def __init__(self, write: Callable[[bytes], None]) -> None:
         self._write = write
 

@@ -71,9 +71,9 @@ class LayerScanner:
         """Perform the requested scans until cancelled."""
         async with trio.open_nursery() as nursery:
             async for scan in self._requested:
-                nursery.start_soon(self._scan, scan)
+                nursery.start_soon(self._run_timed_scan, scan)
 
-    async def _scan(self, scan: _Scan) -> None:
+    async def _run_timed_scan(self, scan: _Scan) -> None:
         started_at_s = trio.current_time()
         try:
             with catch_and_report("scan of a container's files"), trio.move_on_after(_SCAN_TIMEOUT_S):

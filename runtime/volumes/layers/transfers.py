@@ -70,22 +70,22 @@ class DataTransfers:
             await self._fsm.watch.wait_past(index)
             has_waited = True
 
-    async def before_removal(self, container_id: str, engine_id: str) -> None:
+    async def copy_before_removal(self, container_id: str, engine_id: str) -> None:
         """Copy a stopped container's files if a transfer needs them, before the container is removed.
 
         Raises VolumeBusy while the container must be kept. The replica's sidecar containers are kept for as long as its
         main container is, because the main container can restart only in the same network.
         """
-        task_id = labels.replica_of(container_id)
+        task_id = labels.get_parent_task_id(container_id)
         row = self._fsm.state.data_transfers.get(task_id)
         if row is not None and row.status == "pending" and task_id == container_id:
-            await self._transfer(row, engine_id)
+            await self._copy_all_paths(row, engine_id)
         state = self._fsm.state
         row, task = state.data_transfers.get(task_id), state.tasks.get(task_id)
         if row is not None and (row.status != "reverted" or (task is not None and task.wanted)):
             raise VolumeBusy("kept with its files until the update has completed")
 
-    async def _transfer(self, row: DataTransfer, engine_id: str) -> None:
+    async def _copy_all_paths(self, row: DataTransfer, engine_id: str) -> None:
         for each in row.paths:
             try:
                 await self._copy(row, each, engine_id)
@@ -97,7 +97,7 @@ class DataTransfers:
                 log.warning("data_transfer_failed", task=row.task_id, reason=problem)
                 await self._record(row, problem)
                 # Suggest deleting the volume only if this transfer was to fill it, since it then holds no other data.
-                is_empty = row.fills(each.volume)
+                is_empty = row.fills_volume(each.volume)
                 discard = f"hivemind volume rm --force {each.volume}" if is_empty else f"docker rm {engine_id[:12]}"
                 raise VolumeBusy(f"{problem}; the container is kept, unless you give up with `{discard}`") from error
         await self._record(row)
@@ -109,7 +109,9 @@ class DataTransfers:
         copy = find_live_copy(state, name, row.node_id)
         if copy is not None and copy.line == item.line:
             with self._volumes.uses.starting([name]):
-                await self._fill(row, item.path, engine_id, await self._volumes.engine_volume(name))
+                await self._fill_from_container(
+                    row, item.path, engine_id, await self._volumes.ensure_engine_volume(name)
+                )
             return
         if item.line is None and await self._is_unchanged(engine_id, item.path):
             return
@@ -117,7 +119,9 @@ class DataTransfers:
         spare = self._volumes.new_name(name)
         self._cleaner.filling(spare)
         try:
-            await self._fill(row, item.path, engine_id, await self._volumes.create_copy(name, spare, like=name))
+            await self._fill_from_container(
+                row, item.path, engine_id, await self._volumes.create_copy(name, spare, like=name)
+            )
         except (EngineError, VolumeError, OSError):
             if await self._volumes.find_copy(spare) is not None:
                 await self._volumes.remove(spare)
@@ -132,14 +136,14 @@ class DataTransfers:
             each != path and is_within(each, path) for each in changes
         )
 
-    async def _fill(self, row: DataTransfer, path: str, engine_id: str, target: VolumeState) -> None:
+    async def _fill_from_container(self, row: DataTransfer, path: str, engine_id: str, target: VolumeState) -> None:
         from runtime.volumes.layers.container_copy import fill_volume
 
         try:
             # The trailing slash makes the engine follow a symbolic link, and reject a file.
             async with self._engine.read_files(engine_id, f"{path}/") as pieces:
                 await fill_volume(
-                    self._engine, target, _WhilePending(pieces, self._fsm, row), path, row.skipped, self._own
+                    self._engine, target, _CancellableChunks(pieces, self._fsm, row), path, row.skipped, self._own
                 )
         except NoSuchFile:
             # The engine returns the same status for a missing container, in which case this call raises.
@@ -152,7 +156,7 @@ class DataTransfers:
         await self._volumes.record(row.paths[0].volume, command)
 
 
-class _WhilePending(AsyncIterator[bytes]):
+class _CancellableChunks(AsyncIterator[bytes]):
     """Iterates over an archive's chunks while the transfer is pending.
 
     Raises VolumeBusy after a rollback, so that the old container can restart immediately.

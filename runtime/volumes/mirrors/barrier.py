@@ -10,7 +10,7 @@ import trio
 
 from consensus.model.namespace import short
 from consensus.model.volume_group import CLOCK_RATIO, VolumeGroup
-from consensus.queries.volumes.durable_responses import list_gated_groups
+from consensus.queries.volumes.durable_responses import list_groups_delaying_responses
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.peers.nodes import Nodes
@@ -27,7 +27,7 @@ class NotConfirmed(Exception):
     """The writes were not confirmed as replicated, and may be lost. The message gives the reason."""
 
 
-class _Progress:
+class _ConfirmationProgress:
     """The confirmation progress of one writer node since it last restarted.
 
     All waiting responses share one poll, because a peer handles only a few calls concurrently.
@@ -42,7 +42,7 @@ class _Progress:
         self.failures = 0
 
 
-class Barrier:
+class ReplicationBarrier:
     """Waits for the writer nodes of a namespace's volumes to confirm that their writes are replicated.
 
     `caught_up` returns once the local cluster state is up to date. Before that, the state may lack volumes.
@@ -53,7 +53,7 @@ class Barrier:
         self._is_current = trio.Event()
         self._fsm = fsm
         self._nodes = nodes
-        self._progress: WeakValueDictionary[str, _Progress] = WeakValueDictionary()
+        self._progress: WeakValueDictionary[str, _ConfirmationProgress] = WeakValueDictionary()
 
     async def run(self) -> None:
         """Run until cancelled. Catches up with the leader only once, so that writes continue during elections."""
@@ -67,12 +67,12 @@ class Barrier:
         problems: dict[str, str] = {}
 
         def list_unconfirmed() -> list[VolumeGroup]:
-            groups = list_gated_groups(self._fsm.state, namespace)
+            groups = list_groups_delaying_responses(self._fsm.state, namespace)
             return [group for group in groups if not group.keys.keys() <= intact_since.keys()]
 
         async def confirm(group: VolumeGroup) -> None:
             try:
-                intact_since.update(dict.fromkeys(group.keys, await self._confirm(group)))
+                intact_since.update(dict.fromkeys(group.keys, await self._wait_for_group_replication(group)))
             except VolumeError as error:
                 problems[group.id] = f": {error}"
 
@@ -96,13 +96,13 @@ class Barrier:
         cause = problems.get(late.id, "")
         raise NotConfirmed(f"volume {short(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}")
 
-    async def _confirm(self, group: VolumeGroup) -> float:
+    async def _wait_for_group_replication(self, group: VolumeGroup) -> float:
         """Wait for the group's writes so far to be replicated. Return the time since which no write has been lost.
 
         Raises VolumeError.
         """
         ticket = await self._nodes.call(group.writer, TAKE_TICKET, TicketRequest(group.id, group.epoch))
-        progress = self._progress.setdefault(ticket.run, _Progress())
+        progress = self._progress.setdefault(ticket.run, _ConfirmationProgress())
         failures = progress.failures
         async with progress.polling:
             while progress.confirmed_s < ticket.at_s:
@@ -111,7 +111,7 @@ class Barrier:
                 await self._poll(group.writer, ticket, progress)
             return progress.intact_since_s
 
-    async def _poll(self, writer: str, ticket: Ticket, progress: _Progress) -> None:
+    async def _poll(self, writer: str, ticket: Ticket, progress: _ConfirmationProgress) -> None:
         try:
             confirmed = await self._nodes.call(writer, POLL_TICKET, ticket)
         except VolumeError:

@@ -15,12 +15,12 @@ from consensus.commands import ForgetMirrors, ReportCopies
 from consensus.model.copy_record import FoundCopy
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume_group import mirror_id
-from consensus.replica.background_proposals import try_command, try_commands
+from consensus.replica.background_proposals import try_propose, try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report
-from runtime.volumes.mirrors.promotion import Promoter
-from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.mirrors.promotion import MirrorPromoter
+from runtime.volumes.mirrors.store import MirrorStore, StoredRound
 
 log = structlog.get_logger()
 
@@ -45,7 +45,7 @@ class MirrorCleaner:
     """
 
     def __init__(
-        self, node_id: str, state: Callable[[], State], proposer: Proposer, store: MirrorStore, promoter: Promoter
+        self, node_id: str, state: Callable[[], State], proposer: Proposer, store: MirrorStore, promoter: MirrorPromoter
     ) -> None:
         self._node_id = node_id
         self._state = state
@@ -70,7 +70,7 @@ class MirrorCleaner:
         parts = (
             tuple(done[start : start + _MAX_KEYS_PER_REPORT]) for start in range(0, len(done), _MAX_KEYS_PER_REPORT)
         )
-        if not await try_commands(self._proposer, (ForgetMirrors(self._node_id, keys) for keys in parts)):
+        if not await try_propose_all(self._proposer, (ForgetMirrors(self._node_id, keys) for keys in parts)):
             return False
         return not left
 
@@ -79,16 +79,16 @@ class MirrorCleaner:
             return True
         held, kept = self._store.get_round(key), None
         if held is not None and mirror_id(key, self._node_id) not in self._state().mirror_discards:
-            kept = await self._keep(key, held)
+            kept = await self._retain_as_kept_copy(key, held)
         is_gone = await self._store.remove(key)
         if is_gone:
             log.info("copy_removed", key=key, volume="" if held is None else held.volume)
         if kept is not None:
             # The volume cleaner would report it too, but only after waiting a minute for a record that never comes.
-            await try_command(self._proposer, ReportCopies(self._node_id, found=(kept,)))
+            await try_propose(self._proposer, ReportCopies(self._node_id, found=(kept,)))
         return is_gone
 
-    async def _keep(self, key: str, held: HeldRound) -> FoundCopy:
+    async def _retain_as_kept_copy(self, key: str, held: StoredRound) -> FoundCopy:
         engine_name = await self._promoter.create_volume(key, held, "without a record")
         log.warning("copy_kept", volume=held.volume, engine_name=engine_name)
         volume = self._state().volumes.get(held.volume)

@@ -22,7 +22,7 @@ from runtime.volumes.pool import btrfs
 _START_SYNC = 24
 
 
-class Source(Struct, frozen=True):
+class SnapshotSource(Struct, frozen=True):
     """A subvolume and the directory for its snapshots. Sources must not share a directory: the kernel locks it."""
 
     subvolume: Path
@@ -40,7 +40,7 @@ class NestedSubvolume(OSError):
     """A subvolume contains another subvolume, which snapshots would omit."""
 
 
-def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
+def is_unchanged(source: SnapshotSource, snapshot: Snapshot) -> bool:
     """Return whether the source, as of the last transaction, still matches `snapshot`.
 
     `snapshot` must be from the current boot, because log replay after a crash changes files without a trace.
@@ -50,7 +50,7 @@ def is_unchanged(source: Source, snapshot: Snapshot) -> bool:
 
 
 def try_consistent_snapshots(
-    sources: Mapping[str, Source], unchanged: Mapping[str, Snapshot], names: Mapping[str, str]
+    sources: Mapping[str, SnapshotSource], unchanged: Mapping[str, Snapshot], names: Mapping[str, str]
 ) -> dict[str, Snapshot] | None:
     """Return one snapshot per source, all of the same instant, or None if writes intervened and a retry is needed.
 
@@ -67,12 +67,12 @@ def try_consistent_snapshots(
     is_kept = False
     try:
         for source in wanted.values():
-            _refuse_nested(source.subvolume)
+            _require_no_nested_subvolume(source.subvolume)
         _snapshot_together([(wanted[key].subvolume, path) for key, path in paths.items()])
         taken = {key: Snapshot(path, btrfs.read_info(path)) for key, path in paths.items()}
         for source in wanted.values():
             # Check again, since a nested subvolume may have been created in the meantime.
-            _refuse_nested(source.subvolume)
+            _require_no_nested_subvolume(source.subvolume)
         snapshots = {**unchanged, **taken}
         last = max(snapshot.info.otransid for snapshot in snapshots.values())
         is_kept = all(
@@ -113,7 +113,7 @@ def _snapshot_together(pairs: list[tuple[Path, Path]]) -> None:
         future.result()
 
 
-def _refuse_nested(subvolume: Path) -> None:
+def _require_no_nested_subvolume(subvolume: Path) -> None:
     if not btrfs.is_subvolume(subvolume):
         raise OSError(f"the data is missing: {subvolume} is not a btrfs subvolume")
     if not btrfs.has_nested(subvolume):

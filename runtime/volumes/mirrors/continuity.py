@@ -35,7 +35,7 @@ class Continuity:
         content = msgspec.json.encode((now.boot_id, now.boot_s - intact_s / CLOCK_RATIO))
         try:
             for key in keys:
-                await self._store.run_blocking(durable.write, self._store.locate_intact(key), content)
+                await self._store.run_blocking(durable.write, self._store.get_continuity_path(key), content)
         except OSError as error:
             raise VolumeUnreachable(f"the takeover cannot be recorded: {error}") from error
 
@@ -44,15 +44,17 @@ class Continuity:
         pool = self._store.pool
         try:
             await pool.open()
-            since_s = await self._store.run_blocking(lambda: max(map(self._read_since_s, keys)))
+            since_s = await self._store.run_blocking(lambda: max(map(self._read_lossless_since_s, keys)))
         except (OSError, PoolUnavailable, msgspec.DecodeError) as error:
             raise VolumeUnreachable(f"the time of the last takeover cannot be read: {error}") from error
         return min(read_stamp().boot_s - since_s, trio.current_time() - pool.mounted_at_s)
 
-    def _read_since_s(self, key: str) -> float:
+    def _read_lossless_since_s(self, key: str) -> float:
         """Return the time since which the volume has lost no write, in seconds since boot."""
         try:
-            boot_id, since_s = msgspec.json.decode(self._store.locate_intact(key).read_bytes(), type=tuple[str, float])
+            boot_id, since_s = msgspec.json.decode(
+                self._store.get_continuity_path(key).read_bytes(), type=tuple[str, float]
+            )
         except FileNotFoundError:
             return 0.0
         return since_s if boot_id == read_stamp().boot_id else 0.0

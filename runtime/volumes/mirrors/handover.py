@@ -18,8 +18,8 @@ from consensus.log.features import VERIFIED_POOLS
 from consensus.model.namespace import short
 from consensus.model.volume_group import Handover, VolumeGroup
 from consensus.queries.stacks.operations import find_move_conflict
-from consensus.queries.volumes.volume_groups import find_initializing_user, is_damaged, list_placed_users
-from consensus.replica.background_proposals import try_command
+from consensus.queries.volumes.volume_groups import find_initializing_replica, is_damaged, list_placed_group_tasks
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
@@ -29,10 +29,10 @@ from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.lag_clock import read_stamp
 from runtime.volumes.mirrors.rounds import Rounds
-from runtime.volumes.mirrors.sender import Delivery, Link
+from runtime.volumes.mirrors.sender import DeliveredRound, ReplicationLink
 from runtime.volumes.mirrors.services import PREPARE, VERIFY_REPLICAS, PrepareRequest
 from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.mounting.uses import VolumeUses
+from runtime.volumes.mounting.uses import VolumeUsageTracker
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.waiting import wait_first
 
@@ -65,14 +65,14 @@ class HandoverSteps:
         self,
         group: VolumeGroup,
         handover: Handover,
-        link: Link,
+        link: ReplicationLink,
         rounds: Rounds,
         engine_names: Mapping[str, str],
         *,
         fsm: StateMachine,
         proposer: Proposer,
         nodes: Nodes,
-        uses: VolumeUses,
+        uses: VolumeUsageTracker,
         cleaner: VolumeCleaner,
         store: MirrorStore,
         continuity: Continuity,
@@ -95,12 +95,12 @@ class HandoverSteps:
         try:
             if not self._is_stopping():
                 await self._copy()
-            await self._wait_for_tasks()
-            await self._finish()
+            await self._wait_for_tasks_to_stop()
+            await self._switch_writer_with_retries()
         except _GivenUp as error:
             log.warning("move_given_up", volumes=self._group.volumes, to=self._handover.to, reason=str(error))
             cancel = CancelHandover(self._group.volumes[0], self._handover.since_s, str(error))
-            while not (await try_command(self._proposer, cancel)).is_accepted:  # noqa: ASYNC110 (a leader may appear at any time)
+            while not (await try_propose(self._proposer, cancel)).is_accepted:  # noqa: ASYNC110 (a leader may appear at any time)
                 await trio.sleep(_RETRY_S)
 
     def _is_stopping(self) -> bool:
@@ -119,7 +119,7 @@ class HandoverSteps:
                     break
             # An update may have changed the images during a long initial copy.
             await self._pull_images()
-            if problem := (await try_command(self._proposer, stop)).problem:
+            if problem := (await try_propose(self._proposer, stop)).problem:
                 if problem != reported:
                     log.info("move_waits", volumes=self._group.volumes, reason=problem)
                 reported = problem
@@ -127,15 +127,15 @@ class HandoverSteps:
 
     async def _verify_target(self) -> None:
         """Check the target's replica for damage, and rebuild it if needed. Skipped at shutdown for lack of time."""
-        if self._handover.reason == "shutdown" or not await self._list_damaged():
+        if self._handover.reason == "shutdown" or not await self._list_damaged_replicas():
             return
         # The reply to the first round requests the rebuild, and the second round delivers it.
         for _ in range(2):
             await self._deliver(COPYING_TIMEOUT_S)
-        if damaged := await self._list_damaged():
+        if damaged := await self._list_damaged_replicas():
             raise _GivenUp(self._describe_damage(damaged))
 
-    async def _list_damaged(self) -> list[str]:
+    async def _list_damaged_replicas(self) -> list[str]:
         if self._fsm.state.feature_level < VERIFIED_POOLS:
             return []
         try:
@@ -152,14 +152,14 @@ class HandoverSteps:
 
     async def _wait_until_stoppable(self) -> None:
         await trio.sleep(SHORT_ROUND_S)
-        while self._must_wait():
+        while self._must_delay_app_stop():
             await self._fsm.watch.wait_past(self._fsm.watch.index)
 
-    def _must_wait(self) -> bool:
+    def _must_delay_app_stop(self) -> bool:
         state = self._fsm.state
         group = state.volume_groups.get(self._group.id, self._group)
-        has_run = any(task.run for task in list_placed_users(state, group))
-        return has_run or bool(find_initializing_user(state, group) or find_move_conflict(state, group))
+        has_run = any(task.run for task in list_placed_group_tasks(state, group))
+        return has_run or bool(find_initializing_replica(state, group) or find_move_conflict(state, group))
 
     async def _pull_images(self) -> None:
         give_up_s = trio.current_time() + COPYING_TIMEOUT_S
@@ -172,10 +172,10 @@ class HandoverSteps:
                     raise _GivenUp(str(error)) from error
             await trio.sleep(pauses.next_s())
 
-    async def _deliver(self, patience_s: float) -> Delivery:
+    async def _deliver(self, patience_s: float) -> DeliveredRound:
         """Send a round with all writes so far. Raises _GivenUp if the link fails or is silent for `patience_s`."""
         link, began_s = self._link, trio.current_time()
-        delivered: list[Delivery] = []
+        delivered: list[DeliveredRound] = []
 
         async def deliver() -> None:
             delivered.append(await link.deliver())
@@ -196,17 +196,17 @@ class HandoverSteps:
             raise _GivenUp(link.problem or f"node {link.node_id} has not responded for {patience_s:g} s")
         return delivered[0]
 
-    async def _wait_for_tasks(self) -> None:
+    async def _wait_for_tasks_to_stop(self) -> None:
         """Wait for the group's tasks to stop. There is no timeout, since a database may need a long grace period."""
-        while list_placed_users(self._fsm.state, self._group):
+        while list_placed_group_tasks(self._fsm.state, self._group):
             await self._fsm.watch.wait_past(self._fsm.watch.index)
 
-    async def _finish(self) -> None:
+    async def _switch_writer_with_retries(self) -> None:
         give_up_s = trio.current_time() + STOPPING_TIMEOUT_S
         while True:
             try:
                 with self._lock_volumes():
-                    problem = await self._try_to_finish()
+                    problem = await self._try_switch_writer()
             except (VolumeError, OSError) as error:
                 problem = str(error)
             if not problem:
@@ -230,7 +230,7 @@ class HandoverSteps:
             finally:
                 self._cleaner.in_use -= Counter(volumes)
 
-    async def _try_to_finish(self) -> str:
+    async def _try_switch_writer(self) -> str:
         """Try to make the target the writer. Return "" on success, otherwise the reason.
 
         May also raise VolumeError or OSError.
@@ -258,4 +258,4 @@ class HandoverSteps:
         )
         engine_names = await self._nodes.call(self._handover.to, PREPARE, request)
         finish = FinishHandover(group.id, group.epoch, self._handover.since_s, engine_names)
-        return (await try_command(self._proposer, finish)).problem
+        return (await try_propose(self._proposer, finish)).problem

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from consensus import clock, durable
 from consensus.model.copy_record import is_pooled
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.volume_group import DamagedVolume, PoolDamage, VolumeGroup
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.volumes.copy_records import find_live_copy
@@ -151,10 +151,11 @@ class PoolHealth:
         for name, found in list(record.volumes.items()):
             if not self._has_volume(name):
                 self._set(name, None)
-            elif (top := self._locate(name)) is not None and (
-                await run(damage.has_changed, top, found) or await self._is_readable_again(name, top, found)
+            elif (top := self._find_volume_data_path(name)) is not None and (
+                await run(damage.have_damaged_files_changed, top, found)
+                or await self._is_readable_again(name, top, found)
             ):
-                await self._inspect(name)
+                await self._inspect_volume(name)
         if await run(scrub.count_errors, self._pool.root) == record.errors and not self._has_scrub_errors:
             self._had_damage = bool(record.volumes)
         await self._save()
@@ -181,12 +182,12 @@ class PoolHealth:
             for name in volumes:
                 self._retries.pop(name, None)
                 if name not in self._record.volumes:
-                    await self._inspect(name, deadline_s)
+                    await self._inspect_volume(name, deadline_s)
         except (OSError, PoolUnavailable) as error:
             raise VolumeError(f"on node {self._node_id}: {error}") from error
         return [name for name in volumes if name in self._record.volumes]
 
-    def list_rebuilds(self, group: VolumeGroup) -> list[str]:
+    def list_due_rebuilds(self, group: VolumeGroup) -> list[str]:
         """Return the damaged volumes for which this mirror should request a full copy now."""
         return [
             name
@@ -226,7 +227,7 @@ class PoolHealth:
 
         `keep_alive` is called about every second.
         """
-        with self._store.pin([top]), closing(damage.Inspection(top, only)) as inspection:
+        with self._store.pin([top]), closing(damage.DamageScan(top, only)) as inspection:
             while not await self._store.run_blocking(inspection.advance) and trio.current_time() < deadline_s:
                 await keep_alive()
         found = inspection.result
@@ -239,7 +240,7 @@ class PoolHealth:
         began_s, retry_at_s = trio.current_time(), -math.inf
         while True:
             await trio.sleep(POLL_S)
-            interval_s = section_of(self._state().settings, VolumeSettings).scrub_interval_s
+            interval_s = read_settings_section(self._state().settings, VolumeSettings).scrub_interval_s
             if not interval_s or self._stored is None or not self._pool.is_open:
                 continue
             # A time in the future is from a wrong clock, and must not stop the scrubs.
@@ -259,7 +260,7 @@ class PoolHealth:
         names = {copy.volume for copy in self._state().live_copies.values() if copy.node_id == self._node_id}
         for name in sorted(names.union(self._state().group_by_volume)):
             try:
-                await self._inspect(name)
+                await self._inspect_volume(name)
             except OSError as error:
                 # The other volumes may explain the errors. If not, the pool-wide alert is raised.
                 log.warning("pool_not_checked", volume=name, reason=str(error))
@@ -270,8 +271,8 @@ class PoolHealth:
         record.errors = await self._store.run_blocking(scrub.count_errors, self._pool.root)
         self._has_scrub_errors = False
 
-    async def _inspect(self, name: str, deadline_s: float = math.inf) -> None:
-        top, rebuilds = self._locate(name), self._rebuilds[name]
+    async def _inspect_volume(self, name: str, deadline_s: float = math.inf) -> None:
+        top, rebuilds = self._find_volume_data_path(name), self._rebuilds[name]
         if top is not None:
             found = await self.find_damage(top, deadline_s)
             if rebuilds == self._rebuilds[name]:
@@ -297,9 +298,11 @@ class PoolHealth:
         inherit the damage of its own ones.
         """
         group = find_group(self._state(), name)
-        return self._locate(name) is not None or (group is not None and self._node_id in group.mirror_ids)
+        return self._find_volume_data_path(name) is not None or (
+            group is not None and self._node_id in group.mirror_ids
+        )
 
-    def _locate(self, name: str) -> Path | None:
+    def _find_volume_data_path(self, name: str) -> Path | None:
         """Return the path of the volume's live data on this node, or else of its newest replica."""
         state = self._state()
         copy, group = find_live_copy(state, name, self._node_id), find_group(state, name)

@@ -13,7 +13,7 @@ from consensus.store.state import State
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import NOTHING, Service
 from runtime.supervision.problems import end_problem, record_problem
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest, list_requests
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest, list_image_requests
 from runtime.volumes.gateway import VOLUME_ERRORS
 from runtime.volumes.results import VolumeError
 
@@ -29,10 +29,10 @@ _REPULL_INTERVAL_S = 300.0
 def list_images(state: State, group: VolumeGroup) -> set[ImageRequest]:
     """Return the images that the group's tasks need in order to start."""
     specs = (state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.is_ended_attempt)
-    return {request for spec in specs for request in list_requests(spec)}
+    return {request for spec in specs for request in list_image_requests(spec)}
 
 
-class MirrorImages:
+class MirrorImagePrefetcher:
     """Pulls the images for the volume groups that this node mirrors. `state` returns the local cluster state."""
 
     def __init__(self, node_id: str, state: Callable[[], State], pulls: ImagePulls) -> None:
@@ -51,7 +51,7 @@ class MirrorImages:
         """Keep pulling the images of all groups that this node mirrors, until cancelled."""
         due_s: dict[ImageRequest, float] = {}
         while True:
-            wanted = await trio.to_thread.run_sync(self._list_desired, self._state())
+            wanted = await trio.to_thread.run_sync(self._list_desired_images, self._state())
             due_s = {request: due_s.get(request, trio.current_time()) for request in wanted}
             for request in [request for request in wanted if due_s[request] <= trio.current_time()]:
                 try:
@@ -66,7 +66,7 @@ class MirrorImages:
                 due_s[request] = trio.current_time() + _REPULL_INTERVAL_S
             await trio.sleep(_POLL_S)
 
-    def _list_desired(self, state: State) -> set[ImageRequest]:
+    def _list_desired_images(self, state: State) -> set[ImageRequest]:
         groups = (group for group in state.volume_groups.values() if self._node_id in group.mirror_ids)
         return {request for group in groups for request in list_images(state, group)}
 

@@ -24,11 +24,11 @@ from consensus.commands import SetInSync
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volumes.copy_records import is_lost_or_removed
 from consensus.queries.volumes.durable_responses import requires_mirror
-from consensus.queries.volumes.volume_groups import has_lost_writer, list_placed_users
-from consensus.replica.background_proposals import try_command
+from consensus.queries.volumes.volume_groups import has_lost_writer, list_placed_group_tasks
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.volumes.mirrors.sender import Link
+from runtime.volumes.mirrors.sender import ReplicationLink
 from runtime.volumes.mirrors.services import POLL_S, Confirmed, Ticket
 from runtime.volumes.results import VolumeUnreachable
 
@@ -60,7 +60,7 @@ class InSyncDeps(Struct, frozen=True, kw_only=True):
 
     fsm: StateMachine
     proposer: Proposer
-    find_link: Callable[[str, int, str], Link | None]
+    find_link: Callable[[str, int, str], ReplicationLink | None]
     measure_intact: Callable[[Collection[str]], Awaitable[float]]
     is_unfenced: Callable[[], bool]
 
@@ -112,9 +112,9 @@ class InSyncMirrors:
             nursery.start_soon(self._request_rounds)
             while True:
                 if (group := self._find_group()) is not None:
-                    self._admit_mirrors(group)
-                    await self._update_record(group)
-                self._drop_tickets()
+                    self._await_caught_up_mirrors(group)
+                    await self._update_in_sync_set(group)
+                self._drop_finished_tickets()
                 await trio.sleep(_TICK_S)
 
     def _find_group(self) -> VolumeGroup | None:
@@ -124,9 +124,9 @@ class InSyncMirrors:
         if group is None or group.epoch != self._group.epoch or group.failover or has_lost_writer(state, group):
             return None
         # This node may be the last to learn that its handover has finished.
-        return None if group.is_stopping and not list_placed_users(state, group) else group
+        return None if group.is_stopping and not list_placed_group_tasks(state, group) else group
 
-    def _find_link(self, node_id: str) -> Link | None:
+    def _find_link(self, node_id: str) -> ReplicationLink | None:
         return self._deps.find_link(self._group.id, self._group.epoch, node_id)
 
     def _get_confirmed_s(self, node_id: str) -> float:
@@ -139,7 +139,7 @@ class InSyncMirrors:
             return min(map(self._get_confirmed_s, self._awaited))
         return -math.inf if requires_mirror(self._deps.fsm.state, self._group.namespace) else trio.current_time()
 
-    def _drop_tickets(self) -> None:
+    def _drop_finished_tickets(self) -> None:
         until_s = max(self._compute_confirmed_s(), trio.current_time() - _TICKET_TTL_S)
         while self._tickets and self._tickets[0] <= until_s:
             self._tickets.popleft()
@@ -164,7 +164,7 @@ class InSyncMirrors:
             with trio.move_on_after(POLL_S):
                 while self._compute_confirmed_s() < began_s:
                     await self._changed.wait()
-            self._drop_tickets()
+            self._drop_finished_tickets()
             ended_s = trio.current_time()
             expected, took_s = served + len(self._tickets), ended_s - began_s
 
@@ -175,7 +175,7 @@ class InSyncMirrors:
 
     # -- the in-sync record
 
-    def _admit_mirrors(self, group: VolumeGroup) -> None:
+    def _await_caught_up_mirrors(self, group: VolumeGroup) -> None:
         """Start waiting for mirrors that keep up, or for slower ones if a mirror is required and none is awaited."""
         state, now_s = self._deps.fsm.state, trio.current_time()
         is_stuck = not self._awaited and requires_mirror(state, group.namespace)
@@ -187,7 +187,7 @@ class InSyncMirrors:
                 self._awaited[node_id] = now_s
                 link.hurry()
 
-    async def _update_record(self, group: VolumeGroup) -> None:
+    async def _update_in_sync_set(self, group: VolumeGroup) -> None:
         recorded = group.in_sync_ids
         complete = [
             node_id
@@ -195,7 +195,7 @@ class InSyncMirrors:
             if node_id in self._awaited
             and (node_id in recorded or self._get_confirmed_s(node_id) >= self._awaited[node_id])
         ]
-        failed = {node_id for node_id in self._awaited if self._has_failed(group, node_id)}
+        failed = {node_id for node_id in self._awaited if self._should_drop_mirror(group, node_id)}
         if failed.issuperset(complete) and requires_mirror(self._deps.fsm.state, group.namespace):
             # Responses would wait anyway, so keep these mirrors eligible to take over.
             failed.difference_update(complete)
@@ -213,10 +213,10 @@ class InSyncMirrors:
         Return whether all other mirrors are now barred from automatic promotion.
         """
         command = SetInSync(group.id, group.epoch, group.in_sync_version, tuple(node_ids))
-        attempt = await try_command(self._deps.proposer, command)
+        attempt = await try_propose(self._deps.proposer, command)
         return attempt.is_accepted or (not attempt.is_answered and (group.fence == "off" or self._deps.is_unfenced()))
 
-    def _has_failed(self, group: VolumeGroup, node_id: str) -> bool:
+    def _should_drop_mirror(self, group: VolumeGroup, node_id: str) -> bool:
         """Return whether to stop waiting for a mirror. An in-sync mirror is kept while no response waits for it."""
         is_down, is_recorded = is_lost_or_removed(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
         if node_id not in group.mirror_ids or (is_down and not is_recorded):

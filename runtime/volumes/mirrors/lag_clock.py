@@ -32,7 +32,7 @@ def read_stamp() -> Stamp:
     return Stamp(_read_boot_id(), time.clock_gettime(time.CLOCK_BOOTTIME), time.time())
 
 
-def advance(stamp: Stamp, writer_s: float) -> Stamp:
+def advance_stamp(stamp: Stamp, writer_s: float) -> Stamp:
     """Return `stamp` advanced by `writer_s` seconds of the writer's clock, rounded down to allow for drift."""
     passed_s = writer_s * _SLOWEST_RATE
     return Stamp(stamp.boot_id, stamp.boot_s + passed_s, stamp.wall_s + passed_s)

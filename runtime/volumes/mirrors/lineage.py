@@ -31,7 +31,7 @@ def name_snapshot(engine_name: str, run: str, number: int) -> str:
     return f"{_compute_lineage_mark(engine_name)}{run}{number:08x}{secrets.token_hex(4)}"
 
 
-def record_taken(taken: Mapping[str, int], names: Iterable[str]) -> dict[str, int]:
+def update_highest_numbers(taken: Mapping[str, int], names: Iterable[str]) -> dict[str, int]:
     """Return `taken`, the highest sequence number of each run, updated with the snapshots in `names`."""
     runs = dict(taken)
     for _, run, number in (match.groups() for match in map(_NAME.fullmatch, names) if match):

@@ -20,19 +20,19 @@ from runtime.supervision.problems import record_problem
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.fence.promises import Promises
+from runtime.volumes.fence.promises import MirrorPromises
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_discarded_keys, list_used_keys
 from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.health import PoolHealth
-from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
+from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImagePrefetcher
 from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
-from runtime.volumes.mirrors.promotion import ApplyLaterWrites, Promoter
+from runtime.volumes.mirrors.promotion import ApplyLaterWrites, MirrorPromoter
 from runtime.volumes.mirrors.receiver import Receiver
-from runtime.volumes.mirrors.sender import Link
+from runtime.volumes.mirrors.sender import ReplicationLink
 from runtime.volumes.mirrors.services import KEEP_ROUND, VERIFY_REPLICAS
 from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.mirrors.tickets import TicketServer
+from runtime.volumes.mirrors.tickets import WriteConfirmationServer
 from runtime.volumes.mirrors.wire import SERVICE
 from runtime.volumes.mirrors.writer import GroupWriter, WriterDeps, map_live_copies
 from runtime.volumes.mounting.provider import VolumeProvider
@@ -43,7 +43,7 @@ log = structlog.get_logger()
 _CLEAN_RETRY_S = 10.0
 
 
-class NodeMirrors:
+class NodeVolumeReplication:
     """Wires up and runs the node's replication components. The constructor registers the mirror's peer services.
 
     `caught_up` returns once the local cluster state is up to date.
@@ -86,26 +86,26 @@ class NodeMirrors:
             store=store,
             uses=provider.uses,
             cleaner=cleaner,
-            tickets=TicketServer(nodes, in_sync),
+            tickets=WriteConfirmationServer(nodes, in_sync),
             continuity=continuity,
             period_s=period_s,
         )
         self._writers: dict[Hashable, GroupWriter] = {}
-        self._images = MirrorImages(node_id, provider.state, pulls)
+        self._images = MirrorImagePrefetcher(node_id, provider.state, pulls)
         self._has_groups = trio.Event()
-        promoter = Promoter(store, provider, cleaner, complete)
+        promoter = MirrorPromoter(store, provider, cleaner, complete)
         self._cleaner = MirrorCleaner(node_id, provider.state, proposer, store, promoter)
-        self._promises = Promises(nodes, provider.state, report=promoter.report, prepare=promoter.prepare)
+        self._promises = MirrorPromises(nodes, provider.state, report=promoter.report, prepare=promoter.prepare)
         nodes.serve(KEEP_ROUND, promoter.keep_round)
         nodes.serve(VERIFY_REPLICAS, health.verify_replicas)
         nodes.serve(PULL_IMAGES, self._images.pull)
         nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store, health, self._promises.is_following).serve)
 
-    def list_links(self) -> list[tuple[VolumeGroup, Link]]:
+    def list_links(self) -> list[tuple[VolumeGroup, ReplicationLink]]:
         """Return the replication links of the volume groups that this node writes."""
         return [(writer.group, link) for writer in self._writers.values() for link in writer.links.values()]
 
-    def find_link(self, group_id: str, epoch: int, node_id: str) -> Link | None:
+    def find_link(self, group_id: str, epoch: int, node_id: str) -> ReplicationLink | None:
         links = (link for group, link in self.list_links() if (group.id, group.epoch) == (group_id, epoch))
         return next((link for link in links if link.node_id == node_id), None)
 
@@ -117,7 +117,7 @@ class NodeMirrors:
                 lags.setdefault(group.id, {})[link.node_id] = now_s - link.delivered.at_s
         return lags
 
-    async def wait_for_groups(self) -> None:
+    async def wait_until_writer(self) -> None:
         """Wait until this node is the writer of at least one volume group."""
         await self._has_groups.wait()
 
@@ -139,7 +139,7 @@ class NodeMirrors:
             if any(new is not old for new, old in zip(_select_tables(self._fsm.state), seen, strict=True)):
                 changed.set()
 
-        self._fsm.on_write(note_entry)
+        self._fsm.add_write_listener(note_entry)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._deps.tickets.run)
@@ -149,7 +149,7 @@ class NodeMirrors:
                     workers.update(self._plan(self._fsm.state))
                     await changed.wait()
         finally:
-            self._fsm.off_write(note_entry)
+            self._fsm.remove_write_listener(note_entry)
             self._writers = {}
 
     def _plan(self, state: State) -> dict[Hashable, tuple[str, Work]]:

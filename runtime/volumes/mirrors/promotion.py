@@ -14,7 +14,7 @@ import trio
 
 from consensus.commands import ReportCopies, ReportReversion
 from consensus.log.features import COMPARED_AGES
-from consensus.model.copy_record import FoundCopy, copy_id, unique_name
+from consensus.model.copy_record import FoundCopy, copy_id, make_unique_engine_name
 from consensus.model.namespace import short
 from consensus.queries.volumes.durable_responses import has_durable_routes
 from runtime.engine.errors import EngineError
@@ -22,7 +22,7 @@ from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
 from runtime.volumes.mirrors.services import KeepRequest, MirrorStatus, PrepareRequest
-from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.mirrors.store import MirrorStore, StoredRound
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
@@ -30,13 +30,13 @@ from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
 log = structlog.get_logger()
 
 
-ApplyLaterWrites = Callable[[str, HeldRound, str, Path], Awaitable[None]]
+ApplyLaterWrites = Callable[[str, StoredRound, str, Path], Awaitable[None]]
 """A function of `(key, round, engine name, directory)` that applies any later writes that this node has to a new copy.
 Raises VolumeError.
 """
 
 
-class Promoter:
+class MirrorPromoter:
     def __init__(
         self,
         store: MirrorStore,
@@ -72,7 +72,7 @@ class Promoter:
         group, node_id = self._provider.state().volume_groups.get(request.group), self._provider.node_id
         if group is None or group.epoch != request.epoch or node_id not in group.mirror_ids:
             raise VolumeBusy(f"node {node_id} is no longer assigned a replica of the volumes")
-        rounds: dict[str, HeldRound] = {}
+        rounds: dict[str, StoredRound] = {}
         for volume, key in group.keys.items():
             held = self._store.get_round(key)
             if held is None or held.id != request.rounds.get(volume):
@@ -119,14 +119,14 @@ class Promoter:
                 await provider.record(group.volumes[0], ReportReversion(request.writer, evidence))
             await provider.record(group.volumes[0], ReportCopies(provider.node_id, found=tuple(found)))
 
-    async def create_volume(self, key: str, held: HeldRound, occasion: str, *, is_last: bool = False) -> str:
+    async def create_volume(self, key: str, held: StoredRound, occasion: str, *, is_last: bool = False) -> str:
         """Create an engine volume from a round, and return its name. The same arguments return the same volume.
 
         Unless the cluster records the volume soon, it becomes a retained ("kept") copy. `is_last` says whether the
         round includes all writes, as in a planned move.
         """
         provider, seed = self._provider, f"{key} {held.snapshot} {occasion}"
-        name = unique_name(provider.cluster_id, provider.node_id, held.volume, seed, pooled=True)
+        name = make_unique_engine_name(provider.cluster_id, provider.node_id, held.volume, seed, pooled=True)
         async with self._one_at_a_time:
             self._cleaner.filling(name)
             try:

@@ -17,10 +17,10 @@ from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
 from runtime.volumes.mirrors.health import PoolHealth
-from runtime.volumes.mirrors.lag_clock import advance, read_stamp
+from runtime.volumes.mirrors.lag_clock import advance_stamp, read_stamp
 from runtime.volumes.mirrors.programs import ProgramFailed, start_receive
-from runtime.volumes.mirrors.store import HeldRound, MirrorStore, lock_folder
-from runtime.volumes.mirrors.wire import SLICE_BYTES, Follow, Offer, Part, Reply, SliceEnd, Wire
+from runtime.volumes.mirrors.store import MirrorStore, StoredRound, lock_folder
+from runtime.volumes.mirrors.wire import SLICE_BYTES, Follow, Offer, Part, ReplicationStream, Reply, SliceEnd
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable
 
@@ -62,7 +62,7 @@ class Receiver:
 
     async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
         """Handle a `wire.SERVICE` stream until it ends, or until another stream for the same volumes starts."""
-        wire = Wire(stream)
+        wire = ReplicationStream(stream)
         # The writer detects and reports a broken connection itself.
         with suppress(PeerError, FrameError):
             try:
@@ -82,7 +82,7 @@ class Receiver:
         if self._node_id not in group.mirror_ids:
             raise _Refused("this node is not assigned a replica")
 
-    async def _receive_rounds(self, peer: str, follow: Follow, wire: Wire) -> None:
+    async def _receive_rounds(self, peer: str, follow: Follow, wire: ReplicationStream) -> None:
         self._check_writer(peer, follow)
         await self._store.open()
         held = {key: await self._store.list_complete(key) for key in follow.keys.values()}
@@ -90,7 +90,7 @@ class Receiver:
             rounds = [self._store.get_round(key) for key in held]
             is_current = all(each is not None and each.epoch == follow.epoch for each in rounds)
             is_binding = self._is_following(follow.group, follow.epoch)
-            damaged = self._list_damaged(follow)
+            damaged = self._list_keys_to_rebuild(follow)
             await wire.send(
                 Reply(stamp=read_stamp(), held=held, is_current=is_current, is_binding=is_binding, damaged=damaged)
             )
@@ -104,14 +104,14 @@ class Receiver:
                     held = await self._record(follow, offer, held)
             except Exception:
                 # Whatever the cause, free the space of the partial round. `serve` reports the error.
-                await self._remove_unfinished(follow)
+                await self._remove_partial_round(follow)
                 raise
 
-    def _list_damaged(self, follow: Follow) -> frozenset[str]:
+    def _list_keys_to_rebuild(self, follow: Follow) -> frozenset[str]:
         group = self._state().volume_groups.get(follow.group)
-        return frozenset(() if group is None else (group.keys[name] for name in self._health.list_rebuilds(group)))
+        return frozenset(() if group is None else (group.keys[name] for name in self._health.list_due_rebuilds(group)))
 
-    async def _verify_rebuilt(self, offer: Offer, wire: Wire) -> None:
+    async def _verify_rebuilt(self, offer: Offer, wire: ReplicationStream) -> None:
         """Verify full copies by reading them back from disk, before they replace damaged replicas."""
         for part in offer.parts:
             if part.key in offer.rebuilt:
@@ -120,7 +120,7 @@ class Receiver:
                 if await self._health.find_damage(snapshot, keep_alive=partial(wire.send, report)) is not None:
                     raise OSError("the new replica is damaged, too")
 
-    async def _receive_snapshots(self, offer: Offer, held: dict[str, list[str]], wire: Wire) -> None:
+    async def _receive_snapshots(self, offer: Offer, held: dict[str, list[str]], wire: ReplicationStream) -> None:
         if sorted(part.key for part in offer.parts) != sorted(held):
             raise _Refused("the sync and the group have different volumes")
         if any(part.is_sent == (part.snapshot in held[part.key]) for part in offer.parts):
@@ -136,7 +136,7 @@ class Receiver:
         await self._store.sync(trio.current_time())
         self._unsynced_slices = max(0, self._unsynced_slices - slices)
 
-    async def _receive_snapshot(self, part: Part, wire: Wire) -> None:
+    async def _receive_snapshot(self, part: Part, wire: ReplicationStream) -> None:
         folder = self._store.get_folder(part.key)
         with lock_folder(folder) as lock:
             async with start_receive(folder, lock) as program:
@@ -176,9 +176,9 @@ class Receiver:
     async def _record(self, follow: Follow, offer: Offer, held: dict[str, list[str]]) -> dict[str, list[str]]:
         """Record a round whose snapshots are durable, delete those that it replaces, and return the remaining ones."""
         volumes = {key: volume for volume, key in follow.keys.items()}
-        since = advance(offer.stamp, offer.after_s)
+        since = advance_stamp(offer.stamp, offer.after_s)
         rounds = {
-            part.key: HeldRound(
+            part.key: StoredRound(
                 volume=volumes[part.key],
                 epoch=follow.epoch,
                 id=offer.round,
@@ -202,7 +202,7 @@ class Receiver:
             await self._store.prune(key, names)
         return kept
 
-    async def _remove_unfinished(self, follow: Follow) -> None:
+    async def _remove_partial_round(self, follow: Follow) -> None:
         """Free the space of a failed round now, since the writer may not come back and the pool may be full."""
         try:
             for key in follow.keys.values():

@@ -17,10 +17,15 @@ from msgspec import Struct
 
 from consensus import clock
 from runtime.volumes.mirrors import lineage
-from runtime.volumes.mirrors.consistent_snapshots import Snapshot, Source, is_unchanged, try_consistent_snapshots
+from runtime.volumes.mirrors.consistent_snapshots import (
+    Snapshot,
+    SnapshotSource,
+    is_unchanged,
+    try_consistent_snapshots,
+)
 from runtime.volumes.mirrors.freezer import freeze
 from runtime.volumes.mirrors.lag_clock import Stamp
-from runtime.volumes.mirrors.store import HeldRound, MirrorStore
+from runtime.volumes.mirrors.store import MirrorStore, StoredRound
 
 log = structlog.get_logger()
 
@@ -33,7 +38,7 @@ MAX_INHERITED = 6
 """How many of the snapshots found at startup are kept for mirrors that have not yet reported what they have."""
 
 
-class Round(Struct, frozen=True, kw_only=True):
+class SnapshotRound(Struct, frozen=True, kw_only=True):
     """A set of snapshots of one instant, by volume key.
 
     Attributes:
@@ -75,12 +80,12 @@ class Rounds:
         is_exact: Callable[[], bool] = lambda: False,
     ) -> None:
         self._store = store
-        self._sources = {key: Source(path, store.get_folder(key)) for key, path in subvolumes.items()}
+        self._sources = {key: SnapshotSource(path, store.get_folder(key)) for key, path in subvolumes.items()}
         self._list_mirrors = list_mirrors
         self._find_switches = find_switches
         self._is_exact = is_exact
         self._lock = trio.Lock()
-        self._newest: Round | None = None
+        self._newest: SnapshotRound | None = None
         self._are_all_changing = True
         self._held: dict[str, list[str]] = {}
         """By key, the names of the snapshots that can be parents, oldest first."""
@@ -105,8 +110,8 @@ class Rounds:
                 await self._store.drop_rounds(self._sources)
                 held = {key: await self._store.list_complete(key) for key in self._sources}
                 for key, names in held.items():
-                    stored = await self._store.read_taken(key)
-                    self._taken[key] = lineage.record_taken(stored, names)
+                    stored = await self._store.read_lineage_record(key)
+                    self._taken[key] = lineage.update_highest_numbers(stored, names)
                     if self._taken[key] != stored:
                         await self._store.write_taken(key, self._taken[key])
                 self._held = held
@@ -119,9 +124,9 @@ class Rounds:
     def record_mirror_snapshots(self, node_id: str, held: Mapping[str, Sequence[str]]) -> None:
         """Record a mirror's snapshots, by key and oldest first. Call this only while nothing is in transit to it."""
         self._on_mirror[node_id] = held
-        self._pins[node_id] = {name for key in self._sources if (name := self.find_parent(node_id, key))}
+        self._pins[node_id] = {name for key in self._sources if (name := self.find_common_parent(node_id, key))}
 
-    def find_forgotten(self, node_id: str) -> dict[str, str]:
+    def find_snapshots_lost_by_writer(self, node_id: str) -> dict[str, str]:
         """Return, by key, the mirror's newest snapshot if this writer took it but has since lost it from its disk."""
         newest = {key: names[-1] for key, names in self._on_mirror[node_id].items() if names and key in self._sources}
         return {
@@ -133,11 +138,11 @@ class Rounds:
     def has_snapshot(self, node_id: str, key: str, name: str) -> bool:
         return name in self._on_mirror[node_id].get(key, ())
 
-    def find_parent(self, node_id: str, key: str) -> str:
+    def find_common_parent(self, node_id: str, key: str) -> str:
         """Return the newest snapshot that the writer and a mirror have in common; "" if there is none."""
         return next((name for name in reversed(self._held[key]) if self.has_snapshot(node_id, key, name)), "")
 
-    def list_shared(self, node_id: str) -> frozenset[str]:
+    def list_shared_snapshots(self, node_id: str) -> frozenset[str]:
         """Return the snapshots that a mirror should keep to sync incrementally with other mirrors after a failover."""
         shared: set[str] = set()
         for other in set(self._list_mirrors()) - {node_id}:
@@ -149,7 +154,7 @@ class Rounds:
                     shared.update(names[:1])
         return frozenset(shared)
 
-    async def take(self, node_id: str, not_before_s: float, *, is_new: bool = False) -> Round:
+    async def take(self, node_id: str, not_before_s: float, *, is_new: bool = False) -> SnapshotRound:
         """Return a round that includes all writes before `not_before_s` (trio's clock).
 
         The round is kept until the next `record_mirror_snapshots` for this mirror. If `is_new` is true, even unchanged
@@ -179,7 +184,7 @@ class Rounds:
             if (newest := self._newest) is None or newest.id != round_id:
                 return False
             rounds = {
-                key: HeldRound(
+                key: StoredRound(
                     volume=volume,
                     epoch=epoch,
                     id=round_id,
@@ -217,7 +222,7 @@ class Rounds:
                 self._newest = None
             await self._prune()
 
-    async def _take_round(self, not_before_s: float) -> Round:
+    async def _take_round(self, not_before_s: float) -> SnapshotRound:
         # Try fewer times if freezing was needed before: each attempt costs commits, which would be wasted in every
         # round.
         free_attempts = 2 if self._has_frozen else _UNFROZEN_ATTEMPTS
@@ -226,7 +231,7 @@ class Rounds:
             if attempt == free_attempts:
                 switches = await self._find_switches()
             async with freeze(switches):
-                taken = await self._try_round(trio.current_time() if attempt else not_before_s)
+                taken = await self._try_take_round(trio.current_time() if attempt else not_before_s)
             if taken is not None:
                 if switches and not self._has_frozen:
                     log.info("containers_frozen_for_round", containers=len(switches))
@@ -235,7 +240,7 @@ class Rounds:
             self._are_all_changing = False
         raise OSError("the volumes change too fast for a consistent snapshot")
 
-    async def _try_round(self, not_before_s: float) -> Round | None:
+    async def _try_take_round(self, not_before_s: float) -> SnapshotRound | None:
         earlier = {} if self._newest is None else self._newest.snapshots
         at_s, unchanged = trio.current_time(), dict[str, Snapshot]()
         # Changes are visible only after a commit. If all volumes keep changing, the snapshots' own commit is enough.
@@ -258,11 +263,11 @@ class Rounds:
         self._are_all_changing = len(changed) == len(self._sources)
         for key, new in changed.items():
             self._held[key].append(new.path.name)
-            self._taken[key] = lineage.record_taken(self._taken[key], [new.path.name])
+            self._taken[key] = lineage.update_highest_numbers(self._taken[key], [new.path.name])
         snapshots = {**earlier, **changed}
         names = " ".join(snapshots[key].path.name for key in sorted(snapshots))
         round_id = hashlib.sha256(names.encode()).hexdigest()[:16]
-        return Round(id=round_id, snapshots=snapshots, at_s=at_s, data_at_s=data_at_s)
+        return SnapshotRound(id=round_id, snapshots=snapshots, at_s=at_s, data_at_s=data_at_s)
 
     def _select_unchanged(self, snapshots: Mapping[str, Snapshot]) -> dict[str, Snapshot]:
         return {key: snapshot for key, snapshot in snapshots.items() if is_unchanged(self._sources[key], snapshot)}

@@ -22,9 +22,9 @@ from runtime.peers.nodes import Nodes
 from runtime.volumes.mirrors.consistent_snapshots import NestedSubvolume, Snapshot
 from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.mirrors.programs import ProgramFailed, start_send
-from runtime.volumes.mirrors.rounds import Round, Rounds
+from runtime.volumes.mirrors.rounds import Rounds, SnapshotRound
 from runtime.volumes.mirrors.services import KEEP_ROUND, KeepRequest
-from runtime.volumes.mirrors.wire import IDLE_S, SERVICE, Follow, Offer, Part, Reply, SliceEnd, Wire
+from runtime.volumes.mirrors.wire import IDLE_S, SERVICE, Follow, Offer, Part, ReplicationStream, Reply, SliceEnd
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeError
 
@@ -43,8 +43,8 @@ UNREACHABLE_AFTER_S = 30.0
 """How long a mirror must be failing before the snapshots kept for it may be deleted to free space."""
 
 
-class Delivery(Struct, frozen=True, kw_only=True):
-    """A round that the mirror has recorded. `at_s` is `Round.at_s`, and `duration_s` is measured from then."""
+class DeliveredRound(Struct, frozen=True, kw_only=True):
+    """A round that the mirror has recorded. `at_s` is `SnapshotRound.at_s`, and `duration_s` is measured from then."""
 
     round: str
     at_s: float
@@ -59,7 +59,7 @@ class _MirrorFailed(Exception):
         self.blames_stream = reply.blames_stream
 
 
-class Link:
+class ReplicationLink:
     """The replication link to the mirror on `node_id`. Times use trio's clock.
 
     Rounds start at multiples of `period_s`, or of the result of `get_interval_s` if that is above the default.
@@ -87,7 +87,7 @@ class Link:
         on_change: Callable[[], None],
     ) -> None:
         self.node_id = node_id
-        self.delivered: Delivery | None = None
+        self.delivered: DeliveredRound | None = None
         self.is_current: bool | None = None
         self.problem = ""
         self.needs_person = False
@@ -119,7 +119,7 @@ class Link:
         self._wanted_s = trio.current_time()
         self._hurry.set()
 
-    async def deliver(self) -> Delivery:
+    async def deliver(self) -> DeliveredRound:
         """Request an immediate round, and wait until the mirror has it."""
         self.hurry()
         wanted_s = self._wanted_s
@@ -133,7 +133,7 @@ class Link:
         while True:
             before, self._sent_bytes = self.delivered, 0
             try:
-                await self._attempt()
+                await self._replicate_until_failure()
             except (OSError, PoolUnavailable) as error:
                 self.unanswered_since_s = math.inf
                 self._bad_streams += isinstance(error, ProgramFailed) and error.blames_stream
@@ -143,13 +143,13 @@ class Link:
             wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _MAX_PAUSE_AFTER_DATA_S)
             await trio.sleep(max(pauses.next_s(), wasted_s))
 
-    async def _attempt(self) -> None:
+    async def _replicate_until_failure(self) -> None:
         """Send rounds over one connection until the mirror fails. Errors from this node's pool are propagated."""
         await self._rounds.open()
-        self._expect_progress()
+        self._start_response_timer()
         try:
             async with self._nodes.open_stream(self.node_id, SERVICE, self._follow) as stream:
-                await self._send_rounds(Wire(stream))
+                await self._send_rounds(ReplicationStream(stream))
         except _MirrorFailed as error:
             self._bad_streams += error.blames_stream
             self._record_failure(f"on node {self.node_id}: {error}")
@@ -162,7 +162,7 @@ class Link:
         if self.failed_s - self.failing_s >= UNREACHABLE_AFTER_S:
             await self._rounds.give_way(self.node_id)
 
-    def _expect_progress(self) -> None:
+    def _start_response_timer(self) -> None:
         self.unanswered_since_s = min(self.unanswered_since_s, trio.current_time())
 
     def _record_failure(self, problem: str, needs_person: bool = False) -> None:
@@ -175,10 +175,10 @@ class Link:
         self.problem, self.needs_person = problem, needs_person
         self._notify()
 
-    async def _send_rounds(self, wire: Wire) -> NoReturn:
+    async def _send_rounds(self, wire: ReplicationStream) -> NoReturn:
         self._stamps.clear()
         self._record_mirror_state(await self._read_reply(wire, IDLE_S))
-        if self._rounds.find_forgotten(self.node_id):
+        if self._rounds.find_snapshots_lost_by_writer(self.node_id):
             await self._nodes.call(self.node_id, KEEP_ROUND, KeepRequest(self._follow.group, self._nodes.node_id))
         self._notify()
         while True:
@@ -201,15 +201,15 @@ class Link:
             with trio.move_on_at(min(due_s, now_s + self._period_s)):
                 await self._hurry.wait()
 
-    async def _send_round(self, wire: Wire, taken: Round) -> None:
+    async def _send_round(self, wire: ReplicationStream, taken: SnapshotRound) -> None:
         offer = self._make_offer(taken)
-        self._expect_progress()
+        self._start_response_timer()
         await wire.send(offer)
         is_full = False
         for part in offer.parts:
             if part.is_sent:
                 trusts_parent = self._bad_streams < _FAILURES_BEFORE_FULL_COPY and part.key not in offer.rebuilt
-                parent = self._rounds.find_parent(self.node_id, part.key) if trusts_parent else ""
+                parent = self._rounds.find_common_parent(self.node_id, part.key) if trusts_parent else ""
                 is_full |= not parent
                 await self._send_snapshot(wire, taken.snapshots[part.key], parent)
         reply = await self._read_reply(wire, _RECORD_TIMEOUT_S if self._sent_bytes else IDLE_S)
@@ -221,13 +221,13 @@ class Link:
         if self.problem or self.delivered is None or is_full:
             volumes = sorted(self._follow.keys)
             log.info("copy_current", volumes=volumes, node=self.node_id, full=is_full, size_bytes=self._sent_bytes)
-        self.delivered = Delivery(
+        self.delivered = DeliveredRound(
             round=taken.id, at_s=taken.at_s, duration_s=duration_s, size_bytes=self._sent_bytes, is_full=is_full
         )
         self.problem, self.needs_person, self._bad_streams, self._sent_bytes = "", False, 0, 0
         self._notify()
 
-    def _make_offer(self, taken: Round) -> Offer:
+    def _make_offer(self, taken: SnapshotRound) -> Offer:
         # Only a stamp that arrived before the round was taken is certainly older than its data.
         while len(self._stamps) > 1 and self._stamps[1][0] <= taken.at_s:
             self._stamps.popleft()
@@ -242,11 +242,11 @@ class Link:
             stamp=stamp,
             after_s=taken.at_s - arrived_s,
             data_at_s=taken.data_at_s,
-            keep=self._rounds.list_shared(self.node_id),
+            keep=self._rounds.list_shared_snapshots(self.node_id),
             rebuilt=self.rebuilding,
         )
 
-    async def _send_snapshot(self, wire: Wire, snapshot: Snapshot, parent: str) -> None:
+    async def _send_snapshot(self, wire: ReplicationStream, snapshot: Snapshot, parent: str) -> None:
         async with start_send(snapshot.path, snapshot.path.with_name(parent) if parent else None) as program:
             is_last = False
             while not is_last:
@@ -259,7 +259,7 @@ class Link:
                 await self._read_reply(wire, _RECORD_TIMEOUT_S)
                 self.unanswered_since_s = trio.current_time()
 
-    async def _read_reply(self, wire: Wire, timeout_s: float) -> Reply:
+    async def _read_reply(self, wire: ReplicationStream, timeout_s: float) -> Reply:
         while True:
             with trio.fail_after(timeout_s):
                 reply = await wire.receive(Reply)

@@ -38,7 +38,7 @@ _RECORD = ".record"
 _THREADS = 16
 
 
-class HeldRound(Struct, frozen=True, kw_only=True):
+class StoredRound(Struct, frozen=True, kw_only=True):
     """The newest complete round of one volume.
 
     Attributes:
@@ -59,10 +59,10 @@ class ReceivedSnapshots(Struct, frozen=True):
     """The complete snapshots of one volume that a node has received, oldest first. On a writer, `round` is None."""
 
     snapshots: tuple[str, ...] = ()
-    round: HeldRound | None = None
+    round: StoredRound | None = None
 
 
-class _Holder(Struct, eq=False):
+class _KeyOwner(Struct, eq=False):
     scope: trio.CancelScope
     done: trio.Event
 
@@ -83,7 +83,7 @@ class MirrorStore:
         self._record_lock = trio.Lock()
         self._sync_lock = trio.Lock()
         self._synced_at_s = -float("inf")
-        self._holders: dict[str, _Holder] = {}
+        self._holders: dict[str, _KeyOwner] = {}
         self._pins: Counter[Path] = Counter()
 
     async def open(self) -> None:
@@ -103,27 +103,27 @@ class MirrorStore:
     def get_folder(self, key: str) -> Path:
         return self.pool.root / "mirrors" / key
 
-    def get_round(self, key: str) -> HeldRound | None:
+    def get_round(self, key: str) -> StoredRound | None:
         return self.received.get(key, ReceivedSnapshots()).round
 
-    async def read_taken(self, key: str) -> dict[str, int]:
+    async def read_lineage_record(self, key: str) -> dict[str, int]:
         try:
-            text = await self.run_blocking(self._locate_taken(key).read_bytes)
+            text = await self.run_blocking(self._get_lineage_path(key).read_bytes)
             return msgspec.json.decode(text, type=dict[str, int])
         except FileNotFoundError:
             return {}
         except msgspec.DecodeError as error:
             raise OSError(
-                errno.EBADMSG, f"the sync history is damaged: {error}", str(self._locate_taken(key))
+                errno.EBADMSG, f"the sync history is damaged: {error}", str(self._get_lineage_path(key))
             ) from error
 
     async def write_taken(self, key: str, taken: Mapping[str, int]) -> None:
-        await self.run_blocking(durable.write, self._locate_taken(key), msgspec.json.encode(taken))
+        await self.run_blocking(durable.write, self._get_lineage_path(key), msgspec.json.encode(taken))
 
-    def _locate_taken(self, key: str) -> Path:
+    def _get_lineage_path(self, key: str) -> Path:
         return self.get_folder(f".taken-{key}")
 
-    def locate_intact(self, key: str) -> Path:
+    def get_continuity_path(self, key: str) -> Path:
         return self.get_folder(f".intact-{key}")
 
     async def list_keys(self) -> list[str]:
@@ -140,7 +140,7 @@ class MirrorStore:
         while earlier := next((self._holders[key] for key in keys if key in self._holders), None):
             earlier.scope.cancel()
             await earlier.done.wait()
-        holder = _Holder(trio.CancelScope(), trio.Event())
+        holder = _KeyOwner(trio.CancelScope(), trio.Event())
         self._holders.update(dict.fromkeys(keys, holder))
         try:
             with holder.scope:
@@ -176,11 +176,11 @@ class MirrorStore:
         """Delete partly received snapshots, and return the names of the complete ones, oldest first."""
         folder, entry = self.get_folder(key), self.received.get(key, ReceivedSnapshots())
         pinned = [path.name for path in self._pins if path.parent == folder]
-        whole = await self.run_blocking(_remove_unfinished, folder, (*entry.snapshots, *pinned))
+        whole = await self.run_blocking(_delete_partial_snapshots, folder, (*entry.snapshots, *pinned))
         await self._forget(key, set(entry.snapshots) - set(whole))
         return whole
 
-    async def record(self, rounds: Mapping[str, HeldRound], kept: Mapping[str, Collection[str]]) -> None:
+    async def record(self, rounds: Mapping[str, StoredRound], kept: Mapping[str, Collection[str]]) -> None:
         """Record a received round, given by volume key. Its snapshots must already be durable.
 
         Of the earlier snapshots, only those in `kept` stay in the record.
@@ -192,7 +192,7 @@ class MirrorStore:
             changes[key] = ReceivedSnapshots((*names, held.snapshot), held)
         await self._write(changes)
 
-    def refresh(self, rounds: Mapping[str, HeldRound]) -> None:
+    def refresh(self, rounds: Mapping[str, StoredRound]) -> None:
         """Update the recorded rounds' timestamps in memory only. After a restart, the rounds look older again."""
         fresh = {key: ReceivedSnapshots(self.received[key].snapshots, held) for key, held in rounds.items()}
         self.received = {**self.received, **fresh}
@@ -224,7 +224,7 @@ class MirrorStore:
             # Clear the round in memory first, so that no PREPARE starts while the record is being written.
             self.received = {**self.received, key: ReceivedSnapshots()}
             await self._write({key: None})
-        for path in (self._locate_taken(key), self.locate_intact(key)):
+        for path in (self._get_lineage_path(key), self.get_continuity_path(key)):
             await self.run_blocking(path.unlink, True)
         await self.run_blocking(_remove_folder, folder)
         return True
@@ -270,7 +270,7 @@ def _read_record(path: Path) -> dict[str, ReceivedSnapshots]:
         raise OSError(errno.EBADMSG, f"the list of replicas is damaged: {error}", str(path)) from error
 
 
-def _remove_unfinished(folder: Path, recorded: Collection[str]) -> list[str]:
+def _delete_partial_snapshots(folder: Path, recorded: Collection[str]) -> list[str]:
     if not folder.exists():
         folder.mkdir()
     whole: dict[str, int] = {}

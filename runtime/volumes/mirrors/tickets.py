@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import trio
 
-from consensus.queries.volumes.durable_responses import list_gated_groups
+from consensus.queries.volumes.durable_responses import list_groups_delaying_responses
 from consensus.store import lookups
 from runtime.peers.nodes import Nodes
 from runtime.supervision.workers import Workers
@@ -19,12 +19,12 @@ from runtime.volumes.results import VolumeUnreachable
 _GATING_TABLES = ("volume_groups", "volume_policies", "databases", "jobs", "specs", "app_volumes", "task_volumes")
 
 
-class TicketServer:
+class WriteConfirmationServer:
     def __init__(self, nodes: Nodes, deps: InSyncDeps) -> None:
         self._node_id = nodes.node_id
         self._deps = deps
         self._groups: dict[tuple[str, int], InSyncMirrors] = {}
-        nodes.serve(TAKE_TICKET, self._issue)
+        nodes.serve(TAKE_TICKET, self._issue_ticket)
         nodes.serve(POLL_TICKET, self._poll)
 
     def is_serving(self, group_id: str, epoch: int) -> bool:
@@ -41,15 +41,15 @@ class TicketServer:
             async with trio.open_nursery() as nursery:
                 workers = Workers(nursery)
                 while True:
-                    await self._deps.fsm.wait_for_change(**self._follow_state(workers))
+                    await self._deps.fsm.wait_for_change(**self._sync_tracked_groups(workers))
         finally:
             self._groups = {}
 
-    def _follow_state(self, workers: Workers) -> dict[str, object]:
+    def _sync_tracked_groups(self, workers: Workers) -> dict[str, object]:
         """Start and stop the in-sync tracking of groups, and return the state tables that it depends on."""
         state = self._deps.fsm.state
         namespaces = list(state.list_terms(lookups.DURABLE_APPS))
-        gated = (group for name in namespaces for group in list_gated_groups(state, name))
+        gated = (group for name in namespaces for group in list_groups_delaying_responses(state, name))
         own = {(group.id, group.epoch): group for group in gated if group.writer == self._node_id}
         self._groups = {key: self._groups.get(key) or InSyncMirrors(group, self._deps) for key, group in own.items()}
         workers.update({key: (f"volume {group.volumes[0]}", self._groups[key].run) for key, group in own.items()})
@@ -57,13 +57,13 @@ class TicketServer:
             return state.select("volume_groups")
         return state.select("apps", *(_GATING_TABLES if namespaces else ()))
 
-    async def _issue(self, request: TicketRequest) -> Ticket:
-        return self._require(request.group, request.epoch).issue_ticket()
+    async def _issue_ticket(self, request: TicketRequest) -> Ticket:
+        return self._require_tracked_group(request.group, request.epoch).issue_ticket()
 
     async def _poll(self, ticket: Ticket) -> Confirmed:
-        return await self._require(ticket.group, ticket.epoch).poll(ticket)
+        return await self._require_tracked_group(ticket.group, ticket.epoch).poll(ticket)
 
-    def _require(self, group_id: str, epoch: int) -> InSyncMirrors:
+    def _require_tracked_group(self, group_id: str, epoch: int) -> InSyncMirrors:
         if (mirrors := self._groups.get((group_id, epoch))) is None:
             raise VolumeUnreachable(f"node {self._node_id} does not write the volumes now")
         return mirrors

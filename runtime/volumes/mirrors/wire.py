@@ -24,7 +24,7 @@ import msgspec
 import trio
 from msgspec import Meta, Struct
 
-from runtime.network.bulk import Steps, Wait, transfer, with_idle_timeout
+from runtime.network.bulk import SocketWait, Steps, transfer, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.framing import MAX_FRAME_BYTES, FrameError, send_frame
 from runtime.volumes.mirrors.lag_clock import Stamp
@@ -109,7 +109,7 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_verifying: bool = False
 
 
-class Wire:
+class ReplicationStream:
     """One end of a replication stream. Methods raise PeerError, or FrameError on a protocol violation."""
 
     def __init__(self, stream: PeerStream) -> None:
@@ -159,7 +159,7 @@ class Wire:
         total, has_ended, end_s = 0, False, time.monotonic() + _SLICE_S
         while total < SLICE_BYTES and not has_ended and time.monotonic() < end_s:
             try:
-                yield Wait(source, idle_s=_SLICE_S)
+                yield SocketWait(source, idle_s=_SLICE_S)
                 size = os.readv(source.fileno(), [frame[_LENGTH_BYTES:]])
             except (BlockingIOError, trio.TooSlowError):
                 continue
@@ -202,7 +202,7 @@ def _write(target: trio.socket.SocketType, data: memoryview) -> Steps[bool]:
         try:
             data = data[os.write(target.fileno(), data) :]
         except BlockingIOError:
-            yield Wait(target, writable=True)
+            yield SocketWait(target, writable=True)
         except ConnectionError:
             return False
     return True

@@ -17,7 +17,7 @@ from consensus.model.copy_record import is_pooled
 from consensus.model.volume_group import Handover, Mirror, VolumeGroup
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.durable_responses import find_sync_interval_s
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -30,11 +30,11 @@ from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.freezer import find_freezer_files
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.rounds import Rounds
-from runtime.volumes.mirrors.sender import Link
+from runtime.volumes.mirrors.sender import ReplicationLink
 from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.mirrors.tickets import TicketServer
+from runtime.volumes.mirrors.tickets import WriteConfirmationServer
 from runtime.volumes.mirrors.wire import Follow
-from runtime.volumes.mounting.uses import VolumeUses
+from runtime.volumes.mounting.uses import VolumeUsageTracker
 
 
 class WriterDeps(Struct, frozen=True, kw_only=True):
@@ -45,9 +45,9 @@ class WriterDeps(Struct, frozen=True, kw_only=True):
     nodes: Nodes
     engine: Engine
     store: MirrorStore
-    uses: VolumeUses
+    uses: VolumeUsageTracker
     cleaner: VolumeCleaner
-    tickets: TicketServer
+    tickets: WriteConfirmationServer
     continuity: Continuity
     period_s: float
 
@@ -73,7 +73,7 @@ class GroupWriter:
 
     def __init__(self, group: VolumeGroup, engine_names: Mapping[str, str], deps: WriterDeps) -> None:
         self.group = group
-        self.links: dict[str, Link] = {}
+        self.links: dict[str, ReplicationLink] = {}
         self._engine_names = engine_names
         self._deps = deps
         self._changed = trio.Event()
@@ -92,7 +92,7 @@ class GroupWriter:
         # The block is cancelled if another task, acting on an older state, takes ownership of one of the volume keys.
         while True:
             async with store.hold(subvolumes), trio.open_nursery() as nursery:
-                rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_switches, is_exact)
+                rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_freezer_files, is_exact)
                 workers, self.links = Workers(nursery), {}
                 while True:
                     self._changed = trio.Event()
@@ -106,13 +106,13 @@ class GroupWriter:
         notify = partial(deps.tickets.notify, group.id, group.epoch)
         self.links = {
             node_id: self.links.get(node_id)
-            or Link(deps.nodes, node_id, follow, rounds, deps.period_s, self._get_interval_s, notify)
+            or ReplicationLink(deps.nodes, node_id, follow, rounds, deps.period_s, self._get_interval_s, notify)
             for node_id in group.mirror_ids
         }
         wanted: dict[Hashable, tuple[str, Work]] = {}
         for link in self.links.values():
             wanted[link, "rounds"] = unit, link.run
-            wanted[link, "reports"] = unit, partial(self._report, link)
+            wanted[link, "reports"] = unit, partial(self._report_mirror_state, link)
         if (handover := group.handover) is not None and handover.to in self.links:
             link = self.links[handover.to]
             wanted[link, handover.since_s] = unit, partial(self._hand_over, handover, link, rounds)
@@ -123,15 +123,15 @@ class GroupWriter:
     def _get_interval_s(self) -> float:
         return find_sync_interval_s(self._deps.fsm.state, self.group)
 
-    async def _report(self, link: Link) -> None:
+    async def _report_mirror_state(self, link: ReplicationLink) -> None:
         """Report to the cluster whether a mirror is current. A failed report is retried after the next round."""
         while True:
             await link.wait_changed()
             group, is_current = self.group, link.is_current
             if is_current is not None and Mirror(link.node_id, not is_current) in group.mirrors:
-                await try_command(self._deps.proposer, ReportMirror(group.id, group.epoch, link.node_id, is_current))
+                await try_propose(self._deps.proposer, ReportMirror(group.id, group.epoch, link.node_id, is_current))
 
-    async def _hand_over(self, handover: Handover, link: Link, rounds: Rounds) -> None:
+    async def _hand_over(self, handover: Handover, link: ReplicationLink, rounds: Rounds) -> None:
         deps = self._deps
         await HandoverSteps(
             self.group,
@@ -148,7 +148,7 @@ class GroupWriter:
             continuity=deps.continuity,
         ).run()
 
-    async def _find_switches(self) -> Sequence[Path]:
+    async def _find_freezer_files(self) -> Sequence[Path]:
         try:
             containers = await self._deps.engine.list({})
         except EngineError as error:

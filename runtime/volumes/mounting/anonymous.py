@@ -20,16 +20,16 @@ from consensus.log.features import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import (
     AnonymousMount,
     VolumeAdoption,
-    anonymous_paths,
-    containers_of,
     keeps_image_volumes,
+    list_anonymous_paths,
+    map_containers_by_name,
 )
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import short
 from consensus.model.task import Task
-from consensus.model.wait import AwaitsWriter, sentence
+from consensus.model.wait import AwaitsWriter, format_wait_reason
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.replica.background_proposals import try_command
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.anonymous_volumes import find_slot_volumes, list_anonymous_mounts
@@ -86,7 +86,7 @@ class AnonymousVolumes:
 
     def claimed(self, task_id: str) -> list[AnonymousMount]:
         """Return the anonymous volumes allocated so far to the replica's containers."""
-        task = self._replica(task_id)
+        task = self._find_local_replica(task_id)
         return [] if task is None else list_anonymous_mounts(self._fsm.state, task)
 
     async def claim(self, container_id: str, image_paths: Sequence[str]) -> None:
@@ -95,13 +95,17 @@ class AnonymousVolumes:
         `image_paths` are the image's `VOLUME` paths. No request is made if neither the container nor its replica slot
         has anonymous volumes.
         """
-        state, task, name = self._fsm.state, self._replica(container_id), labels.side_container_name(container_id)
+        state, task, name = (
+            self._fsm.state,
+            self._find_local_replica(container_id),
+            labels.side_container_name(container_id),
+        )
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
-        paths = anonymous_paths(state.specs[task.app, task.revision], name, image_paths)
+        paths = list_anonymous_paths(state.specs[task.app, task.revision], name, image_paths)
         slot = find_slot_volumes(state, task)
         if paths:
-            if self._paths(container_id).issuperset(paths):
+            if self._list_claimed_paths(container_id).issuperset(paths):
                 return
             if not self._has_adopted:
                 # The predecessor may be on this node, with data that the cluster does not know about yet.
@@ -109,7 +113,7 @@ class AnonymousVolumes:
         elif slot is None or all(mount.container != name for mount in slot.used):
             return
         await self._record(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
-        if not self._paths(container_id).issuperset(paths):
+        if not self._list_claimed_paths(container_id).issuperset(paths):
             raise VolumeBusy("its anonymous volumes are on another node, where its replacement starts")
 
     async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: WaitReasonCallback) -> None:
@@ -131,25 +135,25 @@ class AnonymousVolumes:
             if holder is None:
                 waiting(f"copying the data of its predecessor into volume {short(adoption.volume)}", None)
             else:
-                wait = AwaitsWriter(labels.replica_of(holder.labels.get(labels.TASK, "")))
-                waiting(sentence(wait), wait)
+                wait = AwaitsWriter(labels.get_parent_task_id(holder.labels.get(labels.TASK, "")))
+                waiting(format_wait_reason(wait), wait)
             with trio.move_on_after(_POLL_S):
                 await self._fsm.watch.wait_past(index)
 
     # -- containers with volumes that only the engine knows
 
-    async def before_removal(self, container: ContainerState) -> bool:
+    async def copy_before_removal(self, container: ContainerState) -> bool:
         """Adopt the data of a container that is about to be removed.
 
         Returns whether the engine may delete the container's unnamed volumes along with it. That is allowed if they
         hold no data, or if their data is meant to last only as long as the container, as for jobs and with
         `image_volumes: discard`.
         """
-        await self._adopt(container)
+        await self._adopt_container_volumes(container)
         if not container.image_volumes:
             return True
         state = self._fsm.state
-        task = state.tasks.get(labels.replica_of(container.labels.get(labels.TASK, "")))
+        task = state.tasks.get(labels.get_parent_task_id(container.labels.get(labels.TASK, "")))
         sources = set(container.image_volumes.values())
         if any(adoption.source in sources for adoption in state.volume_adoptions.values()):
             return False
@@ -163,7 +167,7 @@ class AnonymousVolumes:
 
         Such a container may have been created just before the cluster's feature level was raised.
         """
-        task = self._replica(container.labels.get(labels.TASK, "")) if container.image_volumes else None
+        task = self._find_local_replica(container.labels.get(labels.TASK, "")) if container.image_volumes else None
         if task is not None and keeps_image_volumes(self._fsm.state.specs[task.app, task.revision]):
             self._due.set()
 
@@ -203,24 +207,28 @@ class AnonymousVolumes:
 
     async def _adopt_all(self) -> None:
         for container in list(self._containers()):
-            await self._adopt(container)
+            await self._adopt_container_volumes(container)
         self._has_adopted = True
 
-    async def _adopt(self, container: ContainerState) -> None:
+    async def _adopt_container_volumes(self, container: ContainerState) -> None:
         if not container.writes:
             return
         container_id = container.labels.get(labels.TASK, "")
-        state, task, name = self._fsm.state, self._replica(container_id), labels.side_container_name(container_id)
+        state, task, name = (
+            self._fsm.state,
+            self._find_local_replica(container_id),
+            labels.side_container_name(container_id),
+        )
         if task is None or state.feature_level < ANONYMOUS_VOLUMES:
             return
         spec = state.specs[task.app, task.revision]
-        settings = containers_of(spec).get(name)
+        settings = map_containers_by_name(spec).get(name)
         if settings is None:
             return
         # Earlier versions implemented the anonymous volumes of compose files as scratch directories.
         scratch = (mount for mount in scratch_mounts(settings, task.id, name) if mount.source in container.writes)
         found = {**container.image_volumes, **{normalize_path(mount.target): mount.source for mount in scratch}}
-        paths = set(anonymous_paths(spec, name, container.image_volumes)) if found else set()
+        paths = set(list_anonymous_paths(spec, name, container.image_volumes)) if found else set()
         claimed = state.task_volumes.get(task.id)
         paths -= {mount.path for mount in (() if claimed is None else claimed.mounts) if mount.container == name}
         sources = {path: source for path, source in found.items() if path in paths}
@@ -247,7 +255,7 @@ class AnonymousVolumes:
             raise VolumeBusy("a container still uses it")
         # If the volume does not exist, a user has deleted it, and with it the data.
         if name in self._fsm.state.volumes:
-            source = await self._source(adoption) if self._is_unchanged(adoption) else None
+            source = await self._require_source_volume(adoption) if self._is_unchanged(adoption) else None
             with self._volumes.uses.starting([name]):
                 if source is None or not self._is_unchanged(adoption):
                     log.warning(
@@ -255,10 +263,10 @@ class AnonymousVolumes:
                     )
                     await self._record(EndVolumeAdoption(self._node_id, name))
                     return
-                target = await self._volumes.engine_volume(name)
+                target = await self._volumes.ensure_engine_volume(name)
                 await copy_volume(self._engine, source, target, self._own)
             # `docker volume prune` may have removed the source during the copy.
-            await self._source(adoption)
+            await self._require_source_volume(adoption)
         await self._record(EndVolumeAdoption(self._node_id, name))
         with suppress(VolumeNotFound):
             await self._engine.remove_volume(adoption.source)
@@ -269,7 +277,7 @@ class AnonymousVolumes:
         copy = find_live_copy(self._fsm.state, adoption.volume, self._node_id)
         return copy is not None and copy.line == adoption.line
 
-    async def _source(self, adoption: VolumeAdoption) -> VolumeState:
+    async def _require_source_volume(self, adoption: VolumeAdoption) -> VolumeState:
         for volume in await self._engine.list_volumes({}):
             if volume.name == adoption.source:
                 return volume
@@ -282,18 +290,18 @@ class AnonymousVolumes:
 
     # -- the cluster
 
-    def _replica(self, container_id: str) -> Task | None:
+    def _find_local_replica(self, container_id: str) -> Task | None:
         """Return the container's task if it is an app replica on this node, otherwise None."""
-        task = self._fsm.state.tasks.get(labels.replica_of(container_id))
+        task = self._fsm.state.tasks.get(labels.get_parent_task_id(container_id))
         return task if task is not None and task.node_id == self._node_id and not task.run else None
 
-    def _paths(self, container_id: str) -> set[str]:
+    def _list_claimed_paths(self, container_id: str) -> set[str]:
         name = labels.side_container_name(container_id)
         return {mount.path for mount in self.claimed(container_id) if mount.container == name}
 
     async def _record(self, command: AnyCommand) -> None:
         """Commit an anonymous volume command to the cluster. Raises VolumeBusy if that fails."""
-        attempt = await try_command(self._proposer, command)
+        attempt = await try_propose(self._proposer, command)
         if not attempt.is_answered:
             raise VolumeBusy(f"the cluster has not recorded its anonymous volumes: {attempt.problem}")
         if attempt.is_refused:

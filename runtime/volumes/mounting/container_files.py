@@ -67,7 +67,7 @@ class ContainerFiles:
             for mount in container.volumes:
                 volume = self._volumes.find(mount.name)
                 if not mount.read_only and (volume is None or (volume.type == "local" and not volume.snapshot)):
-                    found = await self._volumes.engine_volume(mount.name)
+                    found = await self._volumes.ensure_engine_volume(mount.name)
                     await self._engine.set_access(found, Access(gid=fs_group), image=image)
         await self._make_sub_directories(container, image)
 
@@ -77,13 +77,13 @@ class ContainerFiles:
                 continue
             volume = self._volumes.find(mount.name)
             if needs_engine_volume(volume):
-                found = await self._volumes.engine_volume(mount.name)
+                found = await self._volumes.ensure_engine_volume(mount.name)
                 await self._engine.make_directory(found, mount.sub_path, image=image)
             elif volume is not None:
-                await _make_on_host(volume, mount, f"volumes[{i}].sub_path")
+                await _make_host_sub_directory(volume, mount, f"volumes[{i}].sub_path")
 
 
-async def _make_on_host(volume: Volume, mount: VolumeMount, field: str) -> None:
+async def _make_host_sub_directory(volume: Volume, mount: VolumeMount, field: str) -> None:
     """Create the mount's `sub_path` directory in a volume of type hostpath."""
     if volume.path is None or mount.sub_path is None:
         raise InvalidSpec(f"{field}: volume {volume.name!r} is empty at each start, so it has no directories")

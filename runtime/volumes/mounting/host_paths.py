@@ -49,30 +49,34 @@ class HostPaths:
         """Wait until the set of mounted paths changes, or until a path appears or disappears."""
         before = self.found
         while True:
-            sources, began_at_s = _list_sources(self._fsm.state), trio.current_time()
+            sources, began_at_s = _list_mounted_host_paths(self._fsm.state), trio.current_time()
             paths = sorted(set().union(*sources))[:MAX_HOST_PATHS]
-            self.found = await self._check(paths) if paths else {}
+            self.found = await self._check_paths_exist(paths) if paths else {}
             if self.found != before:
                 return
             # Throttle, so that checks use at most a tenth of the time while thousands of apps with host paths are
             # deployed.
             await trio.sleep(min(1.0, 9 * (trio.current_time() - began_at_s)))
             with trio.move_on_after(POLL_INTERVAL_S if self.found else math.inf):
-                await self._fsm.watch.wait_until(partial(self._has_other_sources, sources))
+                await self._fsm.watch.wait_until(partial(self._have_mounted_paths_changed, sources))
 
-    def _has_other_sources(self, sources: tuple[Collection[str], ...]) -> bool:
-        return any(map(operator.is_not, _list_sources(self._fsm.state), sources))
+    def _have_mounted_paths_changed(self, sources: tuple[Collection[str], ...]) -> bool:
+        return any(map(operator.is_not, _list_mounted_host_paths(self._fsm.state), sources))
 
     async def find(self, paths: list[str]) -> list[str]:
         """Return the entries of `paths` that exist."""
-        return [path for path, exists in (await self._check(paths)).items() if exists]
+        return [path for path, exists in (await self._check_paths_exist(paths)).items() if exists]
 
-    async def _check(self, paths: list[str]) -> Mapping[str, bool]:
+    async def _check_paths_exist(self, paths: list[str]) -> Mapping[str, bool]:
         if self._sees_files is None:
-            self._sees_files = await self._finds_data_root()
-        return await trio.to_thread.run_sync(_existing, paths) if self._sees_files else dict.fromkeys(paths, True)
+            self._sees_files = await self._can_see_engine_data_root()
+        return (
+            await trio.to_thread.run_sync(_map_path_existence, paths)
+            if self._sees_files
+            else dict.fromkeys(paths, True)
+        )
 
-    async def _finds_data_root(self) -> bool | None:
+    async def _can_see_engine_data_root(self) -> bool | None:
         """Return whether the daemon can see the engine's data directory, or None if the engine does not respond."""
         try:
             root = (await self._engine.info()).data_root
@@ -81,12 +85,12 @@ class HostPaths:
         return not root or await trio.Path(root).exists()
 
 
-def _list_sources(state: State) -> tuple[Collection[str], ...]:
+def _list_mounted_host_paths(state: State) -> tuple[Collection[str], ...]:
     """Return the host paths that containers mount directly, and the host paths that they mount as volumes."""
     return state.list_terms(lookups.SPECS_BY_HOST_PATH), state.list_terms(lookups.VOLUMES_BY_PATH)
 
 
-def _existing(paths: list[str]) -> dict[str, bool]:
+def _map_path_existence(paths: list[str]) -> dict[str, bool]:
     return {path: _exists(path) for path in paths}
 
 

@@ -28,11 +28,11 @@ async def chown_added_volumes(
         return
     spec = state.specs[task.app, task.revision]
     added = list_added_mounts(find_stored_source(state, spec.namespace), spec)
-    found = (volumes.find(mount.of_slot(task.slot).name) for mount in added)
+    found = (volumes.find(mount.resolve_for_replica(task.slot).name) for mount in added)
     names = [each.name for each in found if each is not None and each.type == "local" and not each.snapshot]
     if names and (uid := await _find_uid(engine, engine_id)):
         for name in names:
-            await engine.set_access(await volumes.engine_volume(name), Access(owner=uid), image=image)
+            await engine.set_access(await volumes.ensure_engine_volume(name), Access(owner=uid), image=image)
 
 
 async def _find_uid(engine: Engine, engine_id: str) -> int | None:

@@ -20,13 +20,20 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
-from consensus.model.copy_record import CopyName, DumpLoad, LiveCopy, is_pooled, legacy_name, unique_name
+from consensus.model.copy_record import (
+    CopyName,
+    DumpLoad,
+    LiveCopy,
+    is_pooled,
+    make_legacy_engine_name,
+    make_unique_engine_name,
+)
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import describe_missing
-from consensus.queries.volumes.copy_records import find_live_copy, records_copies
-from consensus.replica.background_proposals import try_command
+from consensus.queries.backups.recovery import describe_missing_data
+from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
+from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
@@ -35,14 +42,14 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.user_urls import UserUrls
-from runtime.volumes.directories import is_interrupted, undo_interrupted
+from runtime.volumes.directories import is_interrupted, undo_interrupted_overwrite
 from runtime.volumes.inventory import CREATED_LABEL, IDENTIFIED_LABEL, NAMESPACE_LABEL, is_legacy_data
 from runtime.volumes.mounting.mounts import driver_options, needs_engine_volume
-from runtime.volumes.mounting.uses import ALIVE, VolumeUses
+from runtime.volumes.mounting.uses import ALIVE, VolumeUsageTracker
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.volumes import PooledVolumes, PoolFailed
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
-from runtime.volumes.sync.folder_undo import is_unfinished, roll_back_unfinished
+from runtime.volumes.sync.folder_undo import has_unfinished_sync, roll_back_unfinished
 
 log = structlog.get_logger()
 
@@ -64,7 +71,7 @@ class VolumeProvider:
             node's address is allowed.
         pool: the storage pool that holds pooled copies; None if this node has no pool.
         provide_folder: returns the engine volume for a volume of type `folder`, and raises the same errors as
-            `engine_volume`.
+            `ensure_engine_volume`.
 
     Attributes:
         uses: tracks how volumes are being used on this node.
@@ -96,7 +103,7 @@ class VolumeProvider:
         self.node_id = node_id
         self.pool = pool
         self.state = state
-        self.uses = VolumeUses(engine, self._own, mounts, partial(_name_live_copy, state, node_id))
+        self.uses = VolumeUsageTracker(engine, self._own, mounts, partial(_get_live_engine_name, state, node_id))
 
     def find(self, name: str) -> Volume | None:
         """Return the cluster's volume with this name, or None."""
@@ -105,12 +112,12 @@ class VolumeProvider:
     async def provide(self, mounts: Iterable[VolumeMount]) -> dict[str, str]:
         """Make volumes available for a new container, and return their engine names by volume name.
 
-        Volumes that need no engine volume are omitted. Raises the same errors as `engine_volume`.
+        Volumes that need no engine volume are omitted. Raises the same errors as `ensure_engine_volume`.
         """
         names = dict.fromkeys(mount.name for mount in mounts if needs_engine_volume(self.find(mount.name)))
-        return {name: (await self.engine_volume(name)).name for name in names}
+        return {name: (await self.ensure_engine_volume(name)).name for name in names}
 
-    async def engine_volume(self, name: str) -> VolumeState:
+    async def ensure_engine_volume(self, name: str) -> VolumeState:
         """Return the engine volume that containers mount as `name`, creating it if the volume is new.
 
         Raises:
@@ -124,7 +131,7 @@ class VolumeProvider:
             if self._provide_folder is None:
                 raise InvalidSpec(f"volume {name}: this node cannot download the project's files")
             return await self._provide_folder(volume)
-        if not records_copies(self.state()):
+        if not tracks_volume_copies(self.state()):
             return await recover_interrupted(name, await self._provide_legacy(name))
         if volume is not None and volume.is_remote:
             # An engine volume's options cannot change, so a new server address needs a new engine volume.
@@ -141,14 +148,15 @@ class VolumeProvider:
     async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Verify before a start that the container mounts the current data of its local volumes.
 
-        Otherwise the engine would create any missing volume as an empty one. Raises the same errors as `engine_volume`.
-        If the container was created for different data, removes it and raises ContainerNotFound.
+        Otherwise the engine would create any missing volume as an empty one. Raises the same errors as
+        `ensure_engine_volume`. If the container was created for different data, removes it and raises
+        ContainerNotFound.
         """
         written = set()
         for mount in mounts:
             volume = self.find(mount.name)
             if volume is None or volume.type == "local":
-                found = await self.engine_volume(mount.name)
+                found = await self.ensure_engine_volume(mount.name)
                 if not mount.read_only and not (volume is not None and volume.snapshot):
                     written.add(found.name)
         if written and not written <= (await self._engine.inspect(engine_id)).writes:
@@ -160,12 +168,12 @@ class VolumeProvider:
         copy = find_live_copy(self.state(), name, self.node_id)
         if copy is not None:
             return await self.find_copy(copy.engine_name)
-        found = await self._legacy(name)
-        if found is None or not records_copies(self.state()) or is_legacy_data(self.state(), found, self.node_id):
+        found = await self._find_legacy_engine_volume(name)
+        if found is None or not tracks_volume_copies(self.state()) or is_legacy_data(self.state(), found, self.node_id):
             return found
         return None
 
-    async def local_volumes(self) -> Mapping[str, VolumeState]:
+    async def list_local_volumes(self) -> Mapping[str, VolumeState]:
         """Return all engine volumes that hold local volume data, of any node or cluster, by engine name.
 
         Volumes created by the engine itself or with `docker volume create` lack Hivemind's labels, and are omitted. So
@@ -174,13 +182,13 @@ class VolumeProvider:
         return {**await self.list_plain(), **(await self.list_pooled() or {})}
 
     async def list_plain(self) -> Mapping[str, VolumeState]:
-        """Return the subset of `local_volumes` that is outside the storage pool."""
+        """Return the subset of `list_local_volumes` that is outside the storage pool."""
         listed = await self._engine.list_volumes({})
         volumes = [each for each in listed if labels.VOLUME in each.labels and not is_pooled(each.name)]
-        return await trio.to_thread.run_sync(_with_data, volumes) if volumes else {}
+        return await trio.to_thread.run_sync(_select_volumes_with_data, volumes) if volumes else {}
 
     async def list_pooled(self) -> Mapping[str, VolumeState] | None:
-        """Return the subset of `local_volumes` that is in the storage pool, or None if the pool is unavailable."""
+        """Return the subset of `list_local_volumes` that is in the storage pool, or None if the pool is unavailable."""
         try:
             return {} if self._pooled is None else await self._pooled.list()
         except PoolFailed:
@@ -194,7 +202,7 @@ class VolumeProvider:
 
     def new_name(self, name: str, *, pooled: bool = False) -> str:
         """Generate an engine name for a new copy that is filled before the cluster records it."""
-        return unique_name(self.cluster_id, self.node_id, name, secrets.token_hex(16), pooled=pooled)
+        return make_unique_engine_name(self.cluster_id, self.node_id, name, secrets.token_hex(16), pooled=pooled)
 
     async def create_copy(self, name: str, engine_name: str, *, like: str) -> VolumeState:
         """Create an empty copy under a name from `new_name`, with the settings of the volume `like`."""
@@ -243,32 +251,32 @@ class VolumeProvider:
         if find_live_copy(self.state(), name, self.node_id) is None:
             legacy = await self.existing(name)
             await self.record(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
-        copy = self._live(name)
+        copy = self._require_live_copy(name)
         if copy.status == "new":
             found: VolumeState | None = await self._create(name, copy.engine_name)
         else:
             found = await self.find_copy(copy.engine_name)
             if found is not None and is_pooled(found.name):
-                await self._require_pool().offer(found, self._volume(name).size_bytes)
+                await self._require_pool().offer(found, self._require_volume(name).size_bytes)
         names = (CopyName(name, copy.engine_name),)
         if found is None:
             await self._report_missing(copy, names)
-            raise VolumeNotHere(describe_missing(self.state(), self._volume(name), self.node_id))
+            raise VolumeNotHere(describe_missing_data(self.state(), self._require_volume(name), self.node_id))
         if copy.status != "present":
             await self.record(name, ReportCopies(self.node_id, present=names))
         if not labels.is_own(found.labels, self.cluster_id, self.node_id):
             await self._reject_unmanaged_writers(name, found)
-        if self._live(name).engine_name != found.name:
+        if self._require_live_copy(name).engine_name != found.name:
             raise _data_replaced_error(name)
         return found
 
-    def _live(self, name: str) -> LiveCopy:
+    def _require_live_copy(self, name: str) -> LiveCopy:
         copy = find_live_copy(self.state(), name, self.node_id)
         if copy is None:
             raise _data_replaced_error(name)
         return copy
 
-    def _volume(self, name: str) -> Volume:
+    def _require_volume(self, name: str) -> Volume:
         volume = self.find(name)
         if volume is None:
             raise _data_replaced_error(name)
@@ -297,12 +305,12 @@ class VolumeProvider:
 
     async def record(self, name: str, command: AnyCommand) -> None:
         """Commit a command about a volume's data to the cluster. Raises VolumeBusy unless it is accepted."""
-        attempt = await try_command(self._proposer, command)
+        attempt = await try_propose(self._proposer, command)
         if not attempt.is_accepted:
             when = "" if attempt.is_answered else " now"
             raise VolumeBusy(f"the data of volume {name!r} cannot be recorded{when}: {attempt.problem}")
 
-    async def _legacy(self, name: str) -> VolumeState | None:
+    async def _find_legacy_engine_volume(self, name: str) -> VolumeState | None:
         volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})
         return next((each for each in volumes if IDENTIFIED_LABEL not in each.labels and not each.on_demand), None)
 
@@ -311,14 +319,14 @@ class VolumeProvider:
 
         Below feature level 4, the node may be downgraded to an older version, which must find the volume by that name.
         """
-        found = await self._create(name, legacy_name(self.cluster_id, self.node_id, name), legacy=True)
+        found = await self._create(name, make_legacy_engine_name(self.cluster_id, self.node_id, name), legacy=True)
         if labels.is_own(found.labels, self.cluster_id, self.node_id) and found.labels.get(labels.VOLUME) == name:
             return found
         # The name collides with that of another node's volume on this engine.
         return await self._create(name, self._unique_name(name, ""), legacy=True)
 
     def _unique_name(self, name: str, seed: str) -> str:
-        return unique_name(self.cluster_id, self.node_id, name, seed)
+        return make_unique_engine_name(self.cluster_id, self.node_id, name, seed)
 
     async def _resolve_server(self, volume: Volume) -> str:
         """Resolve the volume's server to an allowed IP address. Raises InvalidSpec if there is none."""
@@ -394,31 +402,31 @@ class VolumeProvider:
 async def recover_interrupted(name: str, found: VolumeState) -> VolumeState:
     """Roll back any restore or sync that a crash interrupted, and return `found`. Raises VolumeBusy."""
     directory = Path(found.path)
-    if is_unfinished(directory):
+    if has_unfinished_sync(directory):
         try:
             await trio.to_thread.run_sync(roll_back_unfinished, directory)
         except (OSError, VolumeError) as error:
             raise VolumeBusy(f"volume {name!r}: an interrupted deploy cannot be rolled back: {error}") from error
     if is_interrupted(directory):
         try:
-            await trio.to_thread.run_sync(undo_interrupted, directory)
+            await trio.to_thread.run_sync(undo_interrupted_overwrite, directory)
         except OSError as error:
             raise VolumeBusy(f"volume {name!r}: an interrupted restore cannot be undone: {error}") from error
     return found
 
 
-def _name_live_copy(state: Callable[[], State], node_id: str, volume: str) -> str:
+def _get_live_engine_name(state: Callable[[], State], node_id: str, volume: str) -> str:
     copy = find_live_copy(state(), volume, node_id)
     return "" if copy is None else copy.engine_name
 
 
-def _with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:
+def _select_volumes_with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:
     # The process engine also lists directories that were copied or renamed by hand, but containers never mount those.
-    local = (each for each in volumes if not each.on_demand and not _is_elsewhere(each))
+    local = (each for each in volumes if not each.on_demand and not _is_hand_copied_directory(each))
     return {each.name: each for each in local if not _has_vanished(each.path)}
 
 
-def _is_elsewhere(volume: VolumeState) -> bool:
+def _is_hand_copied_directory(volume: VolumeState) -> bool:
     folder = os.path.dirname(volume.path)
     return os.path.basename(folder) != volume.name and os.path.exists(os.path.join(folder, "volume.json"))
 

@@ -35,10 +35,10 @@ def scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Itera
     """Yield the scratch volumes to create before the container. `name` is as in `scratch_mounts`."""
     for i, mount in enumerate(container.scratch):
         if not _is_tmpfs(mount):
-            engine_name, mode = _engine_name(mount, task_id, name, i), _mode(mount)
-            yield ScratchVolume(engine_name, mode, _memory_options(mount, mode) if mount.memory else {})
+            engine_name, mode = _name_scratch_volume(mount, task_id, name, i), _choose_permission_bits(mount)
+            yield ScratchVolume(engine_name, mode, _make_tmpfs_options(mount, mode) if mount.memory else {})
     for i in range(len(container.anonymous_volumes)):
-        yield ScratchVolume(_anonymous_name(task_id, name, i), None, {})
+        yield ScratchVolume(_name_anonymous_volume(task_id, name, i), None, {})
 
 
 def scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterator[Mount]:
@@ -54,18 +54,18 @@ def scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterat
                 target=mount.mount_path,
                 size_bytes=_size_bytes(mount),
                 executable=mount.executable,
-                mode=_mode(mount),
+                mode=_choose_permission_bits(mount),
                 uid=mount.uid or 0,
                 gid=mount.gid or 0,
             )
         else:
-            source = _engine_name(mount, task_id, name, i)
+            source = _name_scratch_volume(mount, task_id, name, i)
             yield Mount(kind="volume", source=source, target=mount.mount_path, is_scratch=True)
     for i, path in enumerate(container.anonymous_volumes):
-        yield Mount(kind="volume", source=_anonymous_name(task_id, name, i), target=path)
+        yield Mount(kind="volume", source=_name_anonymous_volume(task_id, name, i), target=path)
 
 
-def _anonymous_name(task_id: str, container: str, index: int) -> str:
+def _name_anonymous_volume(task_id: str, container: str, index: int) -> str:
     return labels.scratch_name(task_id, f"{container}A{index}")
 
 
@@ -73,12 +73,12 @@ def _is_tmpfs(mount: ScratchMount) -> bool:
     return mount.memory and mount.name is None
 
 
-def _engine_name(mount: ScratchMount, task_id: str, container: str, index: int) -> str:
+def _name_scratch_volume(mount: ScratchMount, task_id: str, container: str, index: int) -> str:
     # User-given names have no capital letters, so this generated name never collides with one.
     return labels.scratch_name(task_id, mount.name or f"{container}S{index}")
 
 
-def _mode(mount: ScratchMount) -> int:
+def _choose_permission_bits(mount: ScratchMount) -> int:
     """Return the directory's permission bits. By default, all users may write.
 
     A directory of a single container gets the sticky bit, like /tmp, which programs such as Ruby's `tmpdir` require.
@@ -93,7 +93,7 @@ def _size_bytes(mount: ScratchMount) -> int | None:
     return None if mount.size is None else memory_bytes(mount.size)
 
 
-def _memory_options(mount: ScratchMount, mode: int) -> dict[str, str]:
+def _make_tmpfs_options(mount: ScratchMount, mode: int) -> dict[str, str]:
     size_bytes = _size_bytes(mount)
     size = "" if size_bytes is None else f",size={size_bytes}"
     return {"type": "tmpfs", "device": "tmpfs", "o": f"mode={mode:o}{size}"}

@@ -18,7 +18,7 @@ from runtime.volumes.results import VolumeBusy, VolumeUnreachable
 ALIVE = ("running", "paused", "restarting")
 
 
-class VolumeUses:
+class VolumeUsageTracker:
     """Tracks and coordinates the use of volumes by the containers that have the labels `own`.
 
     Args:
@@ -79,7 +79,7 @@ class VolumeUses:
     def is_mounted(self, name: str, container: ContainerState) -> bool:
         """Return whether `container`, which runs on this node, mounts the volume."""
         # Check the container too: the cluster forgets the tasks of a lost node while their containers still run.
-        task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
+        task_id = labels.get_parent_task_id(container.labels.get(labels.TASK, ""))
         return name in self._mounts(task_id) or self._find_copy(name) in container.writes | container.reads
 
     def is_replacing(self, name: str) -> bool:
@@ -130,7 +130,7 @@ class VolumeUses:
         except EngineError as error:
             raise VolumeUnreachable(f"the container engine does not respond: {error}") from error
         mounting = (each for each in containers if each.status in ALIVE and self.is_mounted(name, each))
-        users = dict.fromkeys(labels.replica_of(each.labels.get(labels.TASK, "")) for each in mounting)
+        users = dict.fromkeys(labels.get_parent_task_id(each.labels.get(labels.TASK, "")) for each in mounting)
         if users:
             raise VolumeBusy(f"volume {name!r} is used by {', '.join([*users][:5])}: scale its apps to 0 first")
         if self.is_starting(name):

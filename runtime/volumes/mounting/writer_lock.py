@@ -15,7 +15,7 @@ from runtime.engine.base import ContainerState
 from runtime.volumes.mounting.uses import ALIVE
 
 
-class Writer(Protocol):
+class WriterTask(Protocol):
     """A task on this node that may write to a volume. `idle` is true while no container operation is running."""
 
     @property
@@ -44,7 +44,7 @@ class VolumeWriterLock:
     def __init__(self, is_contested: Callable[[str, str], bool | None]) -> None:
         self._is_contested = is_contested
 
-    def before(self, task: Writer, others: Iterable[Writer]) -> Writer | None:
+    def before(self, task: WriterTask, others: Iterable[WriterTask]) -> WriterTask | None:
         """Return a task among `others` that must end before the container of `task` may start, or None.
 
         Tasks that are already meant to stop are returned first, because they end without any action by the leader.

@@ -23,7 +23,7 @@ def is_balance_due(size_bytes: int, *, unallocated_bytes: int, free_bytes: int) 
     return unallocated_bytes < little and free_bytes - unallocated_bytes >= 2 * little
 
 
-async def compact(root: Path) -> None:
+async def run_balance(root: Path) -> None:
     """Move the data out of some chunks that are at most half full. Raises OSError."""
     done = await trio.run_process(
         oom_scores.unprotected(["btrfs", "balance", "start", "-dusage=50,limit=8", str(root)]),

@@ -140,7 +140,7 @@ def is_btrfs(path: Path) -> bool:
     """Return whether `path` is on a btrfs file system."""
     answer = ctypes.create_string_buffer(256)
     if _libc.statfs(os.fsencode(path), answer):
-        raise _last_error(path)
+        raise _make_oserror_from_errno(path)
     return ctypes.c_ulong.from_buffer(answer).value & 0xFFFFFFFF == _SUPER_MAGIC
 
 
@@ -148,10 +148,10 @@ def sync(path: Path) -> None:
     """Flush the whole file system that contains the directory `path`, committing its current transaction."""
     with _open_directory(path) as descriptor:
         if _libc.syncfs(descriptor):
-            raise _last_error(path)
+            raise _make_oserror_from_errno(path)
 
 
-def fill_device(path: Path) -> None:
+def resize_to_device(path: Path) -> None:
     """Grow the file system of `path` to the size of its only device."""
     call(path, WRITE, 3, _NAME_ARGS.pack(0, b"max"))
 
@@ -175,7 +175,7 @@ def call(
     # Use libc: fcntl.ioctl holds the GIL for arguments over 1024 bytes, and a snapshot may take seconds.
     with _open_directory(directory) as descriptor:
         if _libc.ioctl(descriptor, ctypes.c_ulong(request), buffer) < 0:
-            raise _last_error(about or directory)
+            raise _make_oserror_from_errno(about or directory)
     return buffer.raw
 
 
@@ -199,6 +199,6 @@ def _format_uuid(raw: bytes) -> str:
     return str(UUID(bytes=raw)) if any(raw) else ""
 
 
-def _last_error(path: Path) -> OSError:
+def _make_oserror_from_errno(path: Path) -> OSError:
     number = ctypes.get_errno()
     return OSError(number, os.strerror(number), str(path))

@@ -43,7 +43,7 @@ class Damage(Struct, frozen=True):
     count: int
 
 
-class Inspection:
+class DamageScan:
     """Reads the files under `top` in steps, so that the caller can stop early. Close it after use.
 
     If `only` is given, it reads just the files that this earlier result lists.
@@ -81,7 +81,7 @@ class Inspection:
                         continue
                     name = names.pop()
                     path = b"." if parent is None else os.path.normpath(os.path.join(prefix, name))
-                    if parent is not None and not self._is_wanted(path):
+                    if parent is not None and not self._is_selected_path(path):
                         continue
                     with self._record_damage(path):
                         if stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
@@ -94,7 +94,7 @@ class Inspection:
             for descriptor, _, _ in folders:
                 _close(descriptor)
 
-    def _is_wanted(self, path: bytes) -> bool:
+    def _is_selected_path(self, path: bytes) -> bool:
         return self._only is None or any((each.path + b"/").startswith(path + b"/") for each in self._only.files)
 
     @contextmanager
@@ -110,7 +110,7 @@ class Inspection:
                 raise
 
 
-def has_changed(top: Path, damage: Damage) -> bool:
+def have_damaged_files_changed(top: Path, damage: Damage) -> bool:
     """Return whether a listed file was written, replaced or deleted, which may have repaired it."""
     return any(_read_version(top, each.path) != each.version for each in damage.files)
 

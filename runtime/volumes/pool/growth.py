@@ -14,7 +14,7 @@ MIN_POOL_BYTES = 256 * _MIB
 _STEP_BYTES = 16 * _MIB
 
 
-class Growth(Struct, frozen=True, kw_only=True):
+class GrowthPolicy(Struct, frozen=True, kw_only=True):
     """The growth policy of the pool's image file.
 
     Attributes:
@@ -28,7 +28,7 @@ class Growth(Struct, frozen=True, kw_only=True):
     reserve_bytes: int = _GIB
     max_bytes: int | None = None
 
-    def find_largest(self, size_bytes: int, disk: Disk) -> int:
+    def find_max_size(self, size_bytes: int, disk: Disk) -> int:
         """Return the size up to which a file of `size_bytes` may grow on `disk`."""
         reserve = max(self.reserve_bytes, int(RECOVERY_FACTOR * min(MIN_FREE_SHARE * disk.total, MIN_FREE_BYTES)))
         largest = size_bytes + disk.free - reserve
@@ -36,9 +36,9 @@ class Growth(Struct, frozen=True, kw_only=True):
             largest = min(largest, self.max_bytes)
         return max(size_bytes, _round_down(largest))
 
-    def is_capped(self, size_bytes: int, disk: Disk) -> bool:
+    def is_limited_by_max_size(self, size_bytes: int, disk: Disk) -> bool:
         """Return whether `max_bytes`, rather than `disk`, limits the growth of a file of `size_bytes`."""
-        return self.find_largest(size_bytes, disk) < replace(self, max_bytes=None).find_largest(size_bytes, disk)
+        return self.find_max_size(size_bytes, disk) < replace(self, max_bytes=None).find_max_size(size_bytes, disk)
 
     def choose_size(self, size_bytes: int, disk: Disk, *, free_bytes: int, extra_bytes: int = 0) -> int:
         """Return the file's next size, which is never below `size_bytes`.
@@ -55,7 +55,7 @@ class Growth(Struct, frozen=True, kw_only=True):
         if lacking <= 0:
             return size_bytes
         wanted = _round_down(size_bytes + lacking + headroom // 2) + _STEP_BYTES
-        return min(max(wanted, MIN_POOL_BYTES), self.find_largest(size_bytes, disk))
+        return min(max(wanted, MIN_POOL_BYTES), self.find_max_size(size_bytes, disk))
 
 
 def _round_down(size_bytes: int) -> int:

@@ -68,7 +68,7 @@ def grow(file: Path, target: Path, size_bytes: int) -> None:
     finally:
         os.close(descriptor)
     loop.refresh_capacity(file)
-    btrfs.fill_device(target)
+    btrfs.resize_to_device(target)
 
 
 def has_holes(file: Path) -> bool:

@@ -19,22 +19,22 @@ class PoolElsewhere(Exception):
     """The setting `pool_dir` does not match the pool's actual location. The message is shown to the user."""
 
 
-def find_directory(data_dir: Path) -> Path:
+def get_pool_directory(data_dir: Path) -> Path:
     """Return the pool's directory, which may not exist."""
     return data_dir.absolute() / "pool"
 
 
 def choose_directory(data_dir: Path, pool_dir: Path | None) -> Path:
     """Return the directory that holds the pool once the daemon has applied the setting `pool_dir`."""
-    return find_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _EXTERNAL_DIR_NAME
+    return get_pool_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _EXTERNAL_DIR_NAME
 
 
 def may_have_data(directory: Path) -> bool:
     """Return whether a pool exists in `directory`, or might exist on a disk that is currently unmounted."""
-    return is_detached(directory) or (directory / FILE).exists() or (directory / ROOT / "volumes").exists()
+    return is_broken_link(directory) or (directory / FILE).exists() or (directory / ROOT / "volumes").exists()
 
 
-def is_detached(directory: Path) -> bool:
+def is_broken_link(directory: Path) -> bool:
     """Return whether `directory` is a broken symbolic link."""
     return directory.is_symlink() and not directory.exists()
 
@@ -48,12 +48,12 @@ def apply_pool_dir(data_dir: Path, pool_dir: Path | None) -> None:
     """
     if pool_dir is None:
         return
-    directory, wanted = find_directory(data_dir), choose_directory(data_dir, pool_dir)
+    directory, wanted = get_pool_directory(data_dir), choose_directory(data_dir, pool_dir)
     if directory.resolve() == wanted.resolve():
         return
     if not pool_dir.is_dir():
         raise PoolElsewhere(f"pool_dir: expected an existing directory, got {str(pool_dir)!r}")
-    has_moved = is_detached(directory) and may_have_data(wanted)
+    has_moved = is_broken_link(directory) and may_have_data(wanted)
     if may_have_data(directory) and not has_moved:
         raise PoolElsewhere(
             f"pool_dir: this node's storage pool is in {directory.resolve()}; move it to {wanted} first"

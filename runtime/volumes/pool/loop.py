@@ -41,7 +41,7 @@ def attach(file: Path) -> Iterator[Path]:
     deadline_s = time.monotonic() + _DETACH_S
     with ExitStack() as stack:
         backing = _open(stack, file, os.O_RDWR)
-        while (device := _hold_device(stack, file)) is None:
+        while (device := _find_and_hold_device(stack, file)) is None:
             try:
                 fcntl.flock(backing, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -59,19 +59,19 @@ def attach(file: Path) -> Iterator[Path]:
 def find_device(file: Path) -> Path | None:
     """Return the loop device of `file`; None if it has none."""
     with ExitStack() as stack:
-        return _hold_device(stack, file)
+        return _find_and_hold_device(stack, file)
 
 
 def refresh_capacity(file: Path) -> None:
     """Make the file's loop device pick up the file's new size."""
     with ExitStack() as stack:
-        device = _hold_device(stack, file)
+        device = _find_and_hold_device(stack, file)
         if device is None:
             raise OSError(errno.ENXIO, "not attached to a loop device", str(file))
         fcntl.ioctl(_open(stack, device, os.O_RDONLY), _SET_CAPACITY)
 
 
-def _hold_device(stack: ExitStack, file: Path) -> Path | None:
+def _find_and_hold_device(stack: ExitStack, file: Path) -> Path | None:
     """Find the file's loop device, if any, and keep it attached until `stack` is closed.
 
     The file is matched by inode, since paths differ between mount namespaces.
@@ -82,7 +82,7 @@ def _hold_device(stack: ExitStack, file: Path) -> Path | None:
             try:
                 if os.fsencode(file.name) not in (attached / "backing_file").read_bytes():
                     continue
-                device = _make_node(attached.parent.name)
+                device = _ensure_device_node(attached.parent.name)
                 descriptor = _open(held, device, os.O_RDONLY)
                 status = fcntl.ioctl(descriptor, _GET_STATUS, bytes(_STATUS.size))
             except OSError as error:
@@ -101,7 +101,7 @@ def _attach_new(stack: ExitStack, file: Path, backing: int) -> Path:
         with suppress(FileExistsError):
             fcntl.ioctl(control, _ADD, number)
         with ExitStack() as held:
-            device = _make_node(f"loop{number}")
+            device = _ensure_device_node(f"loop{number}")
             try:
                 descriptor = _open(held, device, os.O_RDWR)
                 fcntl.ioctl(descriptor, _SET_FD, backing)
@@ -137,7 +137,7 @@ def _forbid_discards(device: Path) -> None:
             raise
 
 
-def _make_node(name: str) -> Path:
+def _ensure_device_node(name: str) -> Path:
     """Return the device node's path, creating the node if needed.
 
     A container's /dev has only the devices that existed when it started.

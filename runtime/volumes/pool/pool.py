@@ -25,8 +25,8 @@ from runtime.node import disks
 from runtime.node.disks import Disk
 from runtime.supervision.problems import record_problem
 from runtime.volumes.pool import balance, btrfs, image, location, quotas, support
-from runtime.volumes.pool.growth import MIN_POOL_BYTES, Growth
-from runtime.volumes.pool.support import Support
+from runtime.volumes.pool.growth import MIN_POOL_BYTES, GrowthPolicy
+from runtime.volumes.pool.support import PoolSupport
 
 log = structlog.get_logger()
 
@@ -55,14 +55,14 @@ class StoragePool:
         changed: an event that is set, and then replaced, when the node's report about the pool may be outdated.
     """
 
-    def __init__(self, directory: Path, *, growth: Growth | None = None, docker_host: str = "") -> None:
+    def __init__(self, directory: Path, *, growth: GrowthPolicy | None = None, docker_host: str = "") -> None:
         self.directory = directory.absolute()
         self.root = self.directory / location.ROOT
         self.file = self.directory / location.FILE
         self.changed = trio.Event()
         self.mounted_at_s = float("-inf")
         """When this daemon last mounted an existing pool, by trio's clock."""
-        self._growth = growth or Growth()
+        self._growth = growth or GrowthPolicy()
         self._docker_host = docker_host
         self._lock = trio.Lock()
         self._quota_lock = trio.Lock()
@@ -94,10 +94,10 @@ class StoragePool:
         """Return the path of a pooled volume's data, without accessing the disk."""
         return self.root / "volumes" / engine_name / "data"
 
-    def examine(self) -> Support:
+    def examine(self) -> PoolSupport:
         """Return which kind of pool this node has or can have, or why it cannot have one."""
         found = support.detect_support(self.directory, self._docker_host)
-        return found if found.problem or not self._failure else Support(problem=self._failure)
+        return found if found.problem or not self._failure else PoolSupport(problem=self._failure)
 
     async def open(self) -> None:
         """Create or mount the pool, unless it is open. Raises PoolUnavailable."""
@@ -118,7 +118,7 @@ class StoragePool:
             raise OSError(errno.ENOSPC, self._explain_lack(size_bytes))
 
     def _explain_lack(self, size_bytes: int) -> str:
-        is_capped = self.file.exists() and self._growth.is_capped(
+        is_capped = self.file.exists() and self._growth.is_limited_by_max_size(
             self.file.stat().st_size, disks.measure(self.directory)
         )
         step = "raise that node's `pool_max_size`" if is_capped else f"free or enlarge the disk of {self.directory}"
@@ -133,7 +133,7 @@ class StoragePool:
         if not self.file.exists():
             return inside
         size = self.file.stat().st_size
-        more = self._growth.find_largest(size, disks.measure(self.directory)) - size
+        more = self._growth.find_max_size(size, disks.measure(self.directory)) - size
         return Disk(inside.total + more, inside.free + more)
 
     async def measure_capacity(self) -> int:
@@ -142,7 +142,7 @@ class StoragePool:
             await self.open()
             return self.measure().free
         nearest = next(path for path in (self.root, *self.root.parents) if path.exists())
-        return self._growth.find_largest(0, disks.measure(nearest))
+        return self._growth.find_max_size(0, disks.measure(nearest))
 
     async def set_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
         """Set a subvolume's size limit, or remove it if `limit_bytes` is None. Raises OSError.
@@ -205,7 +205,7 @@ class StoragePool:
         while True:
             await self._cramped.wait()
             try:
-                await balance.compact(self.root)
+                await balance.run_balance(self.root)
             except OSError as error:
                 log.warning("pool_not_balanced", reason=str(error))
             else:
@@ -254,7 +254,7 @@ class StoragePool:
         self.directory.mkdir(mode=0o700 if self._docker_host else 0o711, parents=True, exist_ok=True)
         self.root.mkdir(exist_ok=True)
         if not self.file.exists() and support.needs_file(self.root):
-            self._create_file()
+            self._create_image_file()
         if self.file.exists() and not os.path.ismount(self.root):
             image.mount(self.file, self.root)
         # A full or read-only pool must open, so that its files can be deleted or saved.
@@ -268,7 +268,7 @@ class StoragePool:
             (self.root / name).mkdir(exist_ok=True)
         return (self.root / "volumes").stat().st_dev
 
-    def _create_file(self) -> None:
+    def _create_image_file(self) -> None:
         if any(self.root.iterdir()):
             # This happens after a pool is copied from a btrfs disk. Mounting a new pool would hide these files.
             raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {location.FILE}", str(self.root))
@@ -279,7 +279,7 @@ class StoragePool:
         sync_directory(self.directory.parent)
         log.info("pool_created", file=str(self.file), size_bytes=size)
 
-    def _enforce_limits(self, pool_bytes: int) -> None:
+    def _apply_deferred_limits(self, pool_bytes: int) -> None:
         """Apply the deferred size limits that a pool of `pool_bytes` could reach. Failures are only logged."""
         for subvolume, limit_bytes in list(self._distant_limits.items()):
             if not _is_limit_unreachable(limit_bytes, pool_bytes):
@@ -303,7 +303,7 @@ class StoragePool:
             )
             if wanted >= inside.total + _MIB or (fill_holes and image.has_holes(self.file)):
                 async with self._quota_lock:
-                    await trio.to_thread.run_sync(self._enforce_limits, wanted)
+                    await trio.to_thread.run_sync(self._apply_deferred_limits, wanted)
                     await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
             if wanted > size:
                 log.info("pool_grown", size_bytes=wanted)

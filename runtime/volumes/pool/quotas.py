@@ -31,7 +31,7 @@ _HEADER = struct.Struct("=16xQ4xI")
 _SEARCH_BYTES = 4096
 
 
-class Usage(Struct, frozen=True):
+class QuotaUsage(Struct, frozen=True):
     """The usage and limit of a subvolume. `used_bytes` is from the last transaction, up to 30 s ago."""
 
     used_bytes: int
@@ -46,21 +46,21 @@ def set_limit(subvolume: Path, limit_bytes: int | None) -> None:
     usage = read_usage(subvolume)
     if limit_bytes == (None if usage is None else usage.limit_bytes):
         return
-    if _read_flags(subvolume) is None:
-        _control(subvolume, _ENABLE)
+    if _read_quota_status_flags(subvolume) is None:
+        _enable_or_disable_quotas(subvolume, _ENABLE)
     btrfs.call(
         subvolume, READ, 43, struct.pack("=3Q24x", 0, _MAX_REFERENCED, _ANY if limit_bytes is None else limit_bytes)
     )
 
 
-def read_usage(subvolume: Path) -> Usage | None:
+def read_usage(subvolume: Path) -> QuotaUsage | None:
     """Return the subvolume's usage and limit, or None if it has no limit."""
     number = btrfs.read_info(subvolume).id
     limit = _list_limits(subvolume, number, number).get(number)
     if limit is None:
         return None
     used = [struct.unpack_from("<8xQ", item)[0] for _, item in _search_quotas(subvolume, _INFO_ITEM, number, number)]
-    return Usage(sum(used), limit)
+    return QuotaUsage(sum(used), limit)
 
 
 def maintain(root: Path, *, may_disable: bool) -> None:
@@ -68,14 +68,14 @@ def maintain(root: Path, *, may_disable: bool) -> None:
 
     If `may_disable` is true, quotas are disabled once no limit remains.
     """
-    flags = _read_flags(root)
+    flags = _read_quota_status_flags(root)
     if flags is None:
         return
     groups = [number for number, _ in _search_quotas(root, _INFO_ITEM, _FIRST_SUBVOLUME, _LAST_SUBVOLUME)]
     # Before Linux 6.11, each deleted snapshot leaves its group behind, and a replicated volume creates 43,000 a day.
-    stale = {number for number in groups if not any(_search(root, _ROOT_TREE, number, _ROOT_ITEM, 0, _ANY))}
+    stale = {number for number in groups if not any(_search_btrfs_tree(root, _ROOT_TREE, number, _ROOT_ITEM, 0, _ANY))}
     if may_disable and _list_limits(root, _FIRST_SUBVOLUME, _LAST_SUBVOLUME).keys() <= stale:
-        _control(root, _DISABLE)
+        _enable_or_disable_quotas(root, _DISABLE)
         return
     for number in stale:
         try:
@@ -92,11 +92,11 @@ def maintain(root: Path, *, may_disable: bool) -> None:
                 raise
 
 
-def _control(path: Path, command: int) -> None:
+def _enable_or_disable_quotas(path: Path, command: int) -> None:
     btrfs.call(path, READ | WRITE, 40, struct.pack("=2Q", command, 0))
 
 
-def _read_flags(path: Path) -> int | None:
+def _read_quota_status_flags(path: Path) -> int | None:
     """Return the file system's quota status flags, or None if quotas are disabled."""
     return next((struct.unpack_from("<16xQ", item)[0] for _, item in _search_quotas(path, _STATUS_ITEM, 0, 0)), None)
 
@@ -109,14 +109,16 @@ def _list_limits(path: Path, first: int, last: int) -> dict[int, int]:
 
 def _search_quotas(path: Path, kind: int, first: int, last: int) -> list[tuple[int, bytes]]:
     try:
-        return list(_search(path, _QUOTA_TREE, 0, kind, first, last))
+        return list(_search_btrfs_tree(path, _QUOTA_TREE, 0, kind, first, last))
     except FileNotFoundError:
         if not path.exists():
             raise
         return []  # The tree exists only while quotas are on.
 
 
-def _search(path: Path, tree: int, owner: int, kind: int, first: int, last: int) -> Iterator[tuple[int, bytes]]:
+def _search_btrfs_tree(
+    path: Path, tree: int, owner: int, kind: int, first: int, last: int
+) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the data of the tree's items from the key (owner, kind, first) to (owner, kind, last)."""
     while first <= last:
         key = _SEARCH.pack(tree, owner, owner, first, last, 0, _ANY, kind, kind, _SEARCH_BYTES)

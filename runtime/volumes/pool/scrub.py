@@ -33,7 +33,7 @@ _CANCEL_S = 5.0
 def count_errors(root: Path) -> int:
     """Return the I/O and checksum errors of all devices since their counters were reset. Raises OSError."""
     total = 0
-    for device in range(1, _read_identity(root)[0] + 1):
+    for device in range(1, _read_filesystem_info(root)[0] + 1):
         arguments = _DEV_STATS_ARGS.pack(device, _COUNTERS, 0, *[0] * _COUNTERS)
         try:
             total += sum(
@@ -54,14 +54,14 @@ async def scrub(root: Path) -> bool:
             stderr=subprocess.STDOUT,
             env={"PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin", "LC_ALL": "C"},
             check=False,
-            deliver_cancel=_interrupt,
+            deliver_cancel=_cancel_scrub,
         )
     if done.returncode not in (0, _UNCORRECTABLE):
         raise OSError(" ".join(done.stdout.decode(errors="replace").split())[:400])
     return not done.returncode
 
 
-async def _interrupt(process: trio.Process) -> None:
+async def _cancel_scrub(process: trio.Process) -> None:
     """Cancel the scrub with SIGINT. After any other signal, the kernel would continue it."""
     process.send_signal(signal.SIGINT)
     await trio.sleep(_CANCEL_S)
@@ -75,7 +75,7 @@ def _limit_speed(root: Path) -> Iterator[None]:
     This is best effort: Linux before 5.14 has no such limit, and a container's /sys may be read-only.
     """
     with ExitStack() as stack:
-        for limit in Path("/sys/fs/btrfs", _read_identity(root)[1], "devinfo").glob("*/scrub_speed_max"):
+        for limit in Path("/sys/fs/btrfs", _read_filesystem_info(root)[1], "devinfo").glob("*/scrub_speed_max"):
             with suppress(OSError):
                 if int(limit.read_text()) in (0, BYTES_PER_SECOND):
                     limit.write_text(str(BYTES_PER_SECOND))
@@ -88,7 +88,7 @@ def _lift(limit: Path) -> None:
         limit.write_text("0")
 
 
-def _read_identity(root: Path) -> tuple[int, str]:
+def _read_filesystem_info(root: Path) -> tuple[int, str]:
     """Return the file system's highest device ID and its UUID."""
     last_device, uuid = _FS_INFO_ARGS.unpack(btrfs.call(root, btrfs.READ, _FS_INFO, bytes(_FS_INFO_ARGS.size)))
     return last_device, str(UUID(bytes=uuid))

@@ -23,7 +23,7 @@ _MODULES = Path("/lib/modules")
 _CONNECT_S = 1.0
 
 
-class Support(Struct, frozen=True):
+class PoolSupport(Struct, frozen=True):
     """The result of the check.
 
     `kind` is "path" for a directory on btrfs, or "file" for an image file on a loop device. `problem` says why no pool
@@ -34,7 +34,7 @@ class Support(Struct, frozen=True):
     problem: str = ""
 
 
-def detect_support(directory: Path, docker_host: str) -> Support:
+def detect_support(directory: Path, docker_host: str) -> PoolSupport:
     """Return which kind of pool `directory` has or would get, or why it cannot have one.
 
     `docker_host` is "" for the process engine. An unresponsive engine does not count as a problem with the pool.
@@ -42,21 +42,21 @@ def detect_support(directory: Path, docker_host: str) -> Support:
     try:
         return _detect_support(directory, docker_host)
     except OSError as error:
-        return Support(problem=f"this machine cannot be examined: {error}")
+        return PoolSupport(problem=f"this machine cannot be examined: {error}")
 
 
-def _detect_support(directory: Path, docker_host: str) -> Support:
+def _detect_support(directory: Path, docker_host: str) -> PoolSupport:
     if docker_host and not docker_host.startswith("unix://"):
-        return Support(problem="the container engine is reached over the network, and would not see the pool")
+        return PoolSupport(problem="the container engine is reached over the network, and would not see the pool")
     if not _may_mount():
-        return Support(problem="the daemon needs root with CAP_SYS_ADMIN, outside a user namespace")
-    if location.is_detached(directory):
-        return Support(problem=f"{directory.readlink()} is missing: mount its disk")
+        return PoolSupport(problem="the daemon needs root with CAP_SYS_ADMIN, outside a user namespace")
+    if location.is_broken_link(directory):
+        return PoolSupport(problem=f"{directory.readlink()} is missing: mount its disk")
     existing = next(path for path in (directory, *directory.parents) if path.exists()).resolve()
     is_file = (directory / location.FILE).exists() or needs_file(directory / location.ROOT)
     problem = docker_host and _find_engine_problem(docker_host.removeprefix("unix://"), existing, mounts=is_file)
-    problem = problem or _find_missing(is_file=is_file)
-    return Support(problem=problem) if problem else Support("file" if is_file else "path")
+    problem = problem or _find_missing_prerequisite(is_file=is_file)
+    return PoolSupport(problem=problem) if problem else PoolSupport("file" if is_file else "path")
 
 
 def needs_file(root: Path) -> bool:
@@ -86,7 +86,7 @@ def _may_mount() -> bool:
     return is_real and capabilities is not None and bool(int(capabilities[1], 16) >> _CAP_SYS_ADMIN & 1)
 
 
-def _find_missing(*, is_file: bool) -> str:
+def _find_missing_prerequisite(*, is_file: bool) -> str:
     if is_file and not _has_btrfs():
         return "the kernel has no btrfs"
     if shutil.which("btrfs") is None or (is_file and shutil.which(image.MKFS) is None):
@@ -123,7 +123,7 @@ def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> 
     if not seen.exists() or not seen.samefile(directory):
         return f"the container engine does not see the daemon's {directory}"
     own, other = ((process / "mountinfo").read_text() for process in (_PROC / "self", engine))
-    if mounts and not is_propagated(directory, own, other):
+    if mounts and not is_mount_propagated(directory, own, other):
         return (
             "the container engine does not see the daemon's mounts: remove settings such as PrivateTmp from its"
             " service, or mount the data directory into its container with `rshared`"
@@ -131,16 +131,16 @@ def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> 
     return ""
 
 
-def is_propagated(directory: Path, own: str, other: str) -> bool:
+def is_mount_propagated(directory: Path, own: str, other: str) -> bool:
     """Return whether a mount under `directory` propagates to another mount namespace.
 
     `own` and `other` are the mountinfo texts of the two namespaces; see proc(5).
     """
-    groups = {tag.partition(":")[2] for tag in _find_tags(directory, own) if tag.startswith("shared:")}
-    return any(tag.partition(":")[2] in groups for tag in _find_tags(directory, other))
+    groups = {tag.partition(":")[2] for tag in _find_propagation_tags(directory, own) if tag.startswith("shared:")}
+    return any(tag.partition(":")[2] in groups for tag in _find_propagation_tags(directory, other))
 
 
-def _find_tags(directory: Path, mountinfo: str) -> list[str]:
+def _find_propagation_tags(directory: Path, mountinfo: str) -> list[str]:
     """Return the propagation tags, such as ``shared:1``, of the mount that contains `directory`."""
     fields = _find_mount(directory, mountinfo)
     return fields[6 : fields.index("-", 6)] if fields else []

@@ -52,20 +52,20 @@ class PooledVolumes:
         """Return the volumes in the pool. This mounts an existing pool, but never creates one."""
         if not self._pool.exists:
             return {}
-        with _pool_errors():
+        with _translate_pool_errors():
             await self._pool.open()
             return await trio.to_thread.run_sync(self._read_all)
 
     async def create(self, name: str, labels: Mapping[str, str], source: Path | None = None) -> VolumeState:
         """Durably create a volume, either empty or as a snapshot of `source`. An existing one is returned as is."""
-        with _pool_errors():
+        with _translate_pool_errors():
             await self._pool.open()
             async with self._lock:
                 return await trio.to_thread.run_sync(self._create, name, labels, source)
 
     async def limit(self, volume: VolumeState, limit_bytes: int | None) -> None:
         """Set the volume's size limit, or remove it if `limit_bytes` is None."""
-        with _pool_errors():
+        with _translate_pool_errors():
             await self._pool.set_limit(Path(volume.path), limit_bytes)
 
     async def offer(self, volume: VolumeState, limit_bytes: int | None) -> None:
@@ -95,13 +95,13 @@ class PooledVolumes:
         """Delete a volume and everything in its directory, if it exists. May also raise VolumeInUse."""
         async with self._lock:
             if self._pool.exists:
-                with _pool_errors():
+                with _translate_pool_errors():
                     await self._pool.open()
             # Remove the engine volume first, because the engine knows whether a container is using it.
             with suppress(VolumeNotFound):
                 await self._engine.remove_volume(name)
             if self._pool.is_open:
-                with _pool_errors():
+                with _translate_pool_errors():
                     await trio.to_thread.run_sync(self._remove, name)
 
     def _find_folder(self, name: str) -> Path:
@@ -124,7 +124,7 @@ class PooledVolumes:
     def _create(self, name: str, labels: Mapping[str, str], source: Path | None) -> VolumeState:
         folder = self._find_folder(name)
         if not folder.exists():
-            new = self._name_temporary()
+            new = self._make_temp_path()
             new.mkdir()
             try:
                 durable.write(new / _RECORD, msgspec.json.encode(_Record(labels, time.time())))
@@ -149,7 +149,7 @@ class PooledVolumes:
         if not folder.exists():
             return
         try:
-            folder = folder.rename(self._name_temporary())
+            folder = folder.rename(self._make_temp_path())
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
@@ -159,7 +159,7 @@ class PooledVolumes:
         remove_tree(folder)
         btrfs.sync(self._pool.root)
 
-    def _name_temporary(self) -> Path:
+    def _make_temp_path(self) -> Path:
         return self._pool.root / "tmp" / f"volume-{secrets.token_hex(8)}"
 
 
@@ -176,7 +176,7 @@ def _read(folder: Path) -> VolumeState:
 
 
 @contextmanager
-def _pool_errors() -> Iterator[None]:
+def _translate_pool_errors() -> Iterator[None]:
     try:
         yield
     except PoolUnavailable as error:

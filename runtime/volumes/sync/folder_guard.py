@@ -15,7 +15,12 @@ import trio
 
 from consensus.commands import RemoveTasks
 from consensus.model.namespace import short
-from consensus.queries.backups.undo import can_keep_partial, describe_retention, find_load, get_undo_s
+from consensus.queries.backups.undo import (
+    describe_retention,
+    find_dump_load,
+    get_undo_retention_s,
+    supports_partial_undo,
+)
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.volumes.copying.undo_copies import MAX_FREEZE_S, UndoCopies, can_snapshot
@@ -26,7 +31,7 @@ from runtime.volumes.results import VolumeBusy
 from runtime.volumes.sync import folder_undo
 from runtime.volumes.sync.folder_plan import FolderIndex, SyncPlan, is_within
 from runtime.volumes.sync.folder_sync import VolumeFiles
-from runtime.volumes.sync.folder_undo import FILES, Changes
+from runtime.volumes.sync.folder_undo import FILES, SyncUndoRecord
 
 STOP_MARGIN_S = 60.0
 """How long a container may take to stop, beyond its drain timeout and its grace period."""
@@ -40,7 +45,7 @@ class MakeUndoCopy(Protocol):
 
 
 class FolderGuard:
-    """Protects volume `name`, whose live copy is `found`, during one sync or undo; see `folder_sync.Guard`.
+    """Protects volume `name`, whose live copy is `found`, during one sync or undo; see `folder_sync.SyncGuard`.
 
     Call the synchronous methods from the worker thread. Containers stay stopped or frozen until `stack` is closed. All
     methods may raise VolumeError, EngineError or OSError.
@@ -68,9 +73,9 @@ class FolderGuard:
 
     @contextmanager
     def protect(self, plan: SyncPlan, index: FolderIndex, volume: VolumeFiles) -> Iterator[str]:
-        changes = folder_undo.describe_changes(plan, index.entries, volume)
+        changes = folder_undo.build_undo_record(plan, index.entries, volume)
         is_routine = not (plan.stores.replaced or any(is_within(path, index.overwrite) for path in changes.replaced))
-        remark, files = trio.from_thread.run(self._keep_before, plan, changes, volume, is_routine)
+        remark, files = trio.from_thread.run(self._save_files_before_sync, plan, changes, volume, is_routine)
         if plan.stores.idle and not self._is_stopped:
             trio.from_thread.run(self._freeze_writers)
         with self._roll_back_on_failure(changes, files):
@@ -82,19 +87,19 @@ class FolderGuard:
         trio.from_thread.run(partial(self._stop, with_readers=True))
         volume = VolumeFiles(Path(self._found.path))
         plan, entries = folder_undo.plan_revert(earlier, volume)
-        changes = folder_undo.describe_changes(plan, entries, volume)
+        changes = folder_undo.build_undo_record(plan, entries, volume)
         fill = partial(folder_undo.write_partial_copy, changes, volume)
         kept = trio.from_thread.run(partial(self._keep, "an undo", is_sync=False, fill=fill))
         with self._roll_back_on_failure(changes, Path(kept.path, FILES)):
             folder_undo.apply_revert(plan, entries, volume, partial_copy / FILES)
 
-    def _roll_back_on_failure(self, changes: Changes, files: Path | None) -> AbstractContextManager[None]:
+    def _roll_back_on_failure(self, changes: SyncUndoRecord, files: Path | None) -> AbstractContextManager[None]:
         if files is None or not self._is_stopped:
             return nullcontext()
         return folder_undo.all_or_nothing(Path(self._found.path), changes, files)
 
-    async def _keep_before(
-        self, plan: SyncPlan, changes: Changes, volume: VolumeFiles, is_routine: bool
+    async def _save_files_before_sync(
+        self, plan: SyncPlan, changes: SyncUndoRecord, volume: VolumeFiles, is_routine: bool
     ) -> tuple[str, Path | None]:
         """Save the files about to be replaced. Return the `SyncReport.kept` message and the saved files' directory."""
         state, replaced = self._provider.state(), plan.stores.replaced
@@ -103,15 +108,15 @@ class FolderGuard:
         keep = partial(
             self._keep, f"{_DEPLOY}, which replaced a database" if replaced else _DEPLOY, is_sync=not replaced
         )
-        if get_undo_s(state) and can_keep_partial(state) and not await can_snapshot(self._found):
+        if get_undo_retention_s(state) and supports_partial_undo(state) and not await can_snapshot(self._found):
             kept = await keep(fill=partial(folder_undo.write_partial_copy, changes, volume))
             files = Path(kept.path, FILES)
-        elif not changes.replaced and not (get_undo_s(state) and await can_snapshot(self._found)):
+        elif not changes.replaced and not (get_undo_retention_s(state) and await can_snapshot(self._found)):
             return "", None
         elif lack := await UndoCopies(self._engine, self._provider).explain_no_undo_copy(
             self._found, is_load=False, is_routine=is_routine
         ):
-            if replaced and get_undo_s(state):
+            if replaced and get_undo_retention_s(state):
                 raise VolumeBusy(f"the database in volume {short(self._name)!r} stays, since it cannot be kept: {lack}")
             return f"the replaced files are not kept: {lack}", None
         else:
@@ -138,7 +143,7 @@ class FolderGuard:
         while True:
             # Check in this order, so that a container that finishes starting in between is not missed.
             is_starting = provider.uses.is_starting(name)
-            users = [each for each in await self._engine.list({}) if self._is_user(each, with_readers=with_readers)]
+            users = [each for each in await self._engine.list({}) if self._uses_volume(each, with_readers=with_readers)]
             if not users and not is_starting:
                 break
             if new := {self._require_replica(each) for each in users} - retired:
@@ -148,28 +153,28 @@ class FolderGuard:
             if trio.current_time() >= deadline_s:
                 raise VolumeBusy(f"the containers of volume {short(name)!r} do not stop, so no file was changed")
             await trio.sleep(_POLL_S)
-        if (await provider.engine_volume(name)).name != self._found.name:
+        if (await provider.ensure_engine_volume(name)).name != self._found.name:
             raise VolumeBusy(f"the data of volume {short(name)!r} was replaced during the backup")
         self._is_stopped = True
 
-    def _is_user(self, container: ContainerState, *, with_readers: bool) -> bool:
+    def _uses_volume(self, container: ContainerState, *, with_readers: bool) -> bool:
         if container.status not in ALIVE:
             return False
-        is_reader = self._is_own(container) and self._provider.uses.is_mounted(self._name, container)
+        is_reader = self._is_managed_container(container) and self._provider.uses.is_mounted(self._name, container)
         return self._found.name in container.writes or (with_readers and is_reader)
 
-    def _is_own(self, container: ContainerState) -> bool:
+    def _is_managed_container(self, container: ContainerState) -> bool:
         return labels.is_own(container.labels, self._provider.cluster_id, self._provider.node_id)
 
     def _require_replica(self, container: ContainerState) -> str:
         """Return the container's task ID. Raises VolumeBusy unless the cluster would restart the container."""
         state, name = self._provider.state(), short(self._name)
-        if not self._is_own(container):
+        if not self._is_managed_container(container):
             raise VolumeBusy(f"container {container.name}, which Hivemind does not manage, writes to volume {name!r}")
-        task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
+        task_id = labels.get_parent_task_id(container.labels.get(labels.TASK, ""))
         if (task := state.tasks.get(task_id)) is not None and task.run:
             raise VolumeBusy(f"volume {name!r} is used by run {task.run}: wait for it to finish")
-        if (row := self._provider.find(self._name)) is not None and (load := find_load(state, row)) is not None:
+        if (row := self._provider.find(self._name)) is not None and (load := find_dump_load(state, row)) is not None:
             raise VolumeBusy(f"dump {load.backup} is being restored to volume {name!r}: wait for it to finish")
         return task_id
 

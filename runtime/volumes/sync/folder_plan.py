@@ -104,7 +104,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     replaced_databases: list[FolderDatabase] = []
 
 
-class StorePlan(Struct, kw_only=True):
+class DatabaseSyncPlan(Struct, kw_only=True):
     """The part of a sync plan that covers the stores (databases) that were edited in the folder.
 
     Attributes:
@@ -140,7 +140,7 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
     left: list[str]
     modes: list[str]
     base: dict[str, Entry]
-    stores: StorePlan
+    stores: DatabaseSyncPlan
 
     @property
     def changes_files(self) -> bool:
@@ -168,7 +168,7 @@ def plan_sync(
     look: Callable[[str], Entry | None],
     *,
     created_at_s: float,
-    stores: StorePlan,
+    stores: DatabaseSyncPlan,
 ) -> SyncPlan:
     """Plan a sync by comparing the folder, the base and the volume.
 
@@ -187,12 +187,12 @@ def plan_sync(
         if before is not None and before.kind == entry.kind != "link" and before.mode != entry.mode:
             found = look(path)
             modes += [path] if found is not None and found.kind == entry.kind else []
-        if is_same(entry, before) or is_same(entry, found := look(path)):
+        if has_same_content(entry, before) or has_same_content(entry, found := look(path)):
             continue
         if found is not None and found.kind == "directory":
             is_untouched = False  # Containers may have put files there.
         elif base is not None:
-            is_untouched = is_same(found, before)
+            is_untouched = has_same_content(found, before)
         else:
             is_untouched = index.read_only and (found is None or found.modified_at_s < created_at_s)
         (copied if is_untouched or is_within(path, index.overwrite) else conflicts).add(path)
@@ -229,7 +229,7 @@ def _plan_removals(
     for path in sorted(base.keys() - index.entries.keys()):
         if not is_within(path, index.parts or [""]) or (found := look(path)) is None:
             continue
-        if is_within(path, index.overwrite) or (follows and is_same(found, base[path])):
+        if is_within(path, index.overwrite) or (follows and has_same_content(found, base[path])):
             removed.append(path)
         elif found.kind != "directory" and not is_within(path, index.keep):
             left.append(path)
@@ -246,7 +246,7 @@ def list_parents(path: str) -> list[str]:
     return ["/".join(parts[:count]) for count in range(1, len(parts))]
 
 
-def is_same(one: Entry | None, other: Entry | None) -> bool:
+def has_same_content(one: Entry | None, other: Entry | None) -> bool:
     """Return whether two entries have the same kind and content.
 
     Owners and permissions are ignored, because entrypoints change them at each start.

@@ -22,7 +22,15 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from runtime.volumes.sync.folder_plan import ROOT, Entry, FolderDatabase, FolderIndex, StorePlan, is_same, is_within
+from runtime.volumes.sync.folder_plan import (
+    ROOT,
+    DatabaseSyncPlan,
+    Entry,
+    FolderDatabase,
+    FolderIndex,
+    has_same_content,
+    is_within,
+)
 from runtime.volumes.sync.folder_stores import Store, StoreFinder, uses_wal
 
 _LISTED_FILES = 10
@@ -54,7 +62,7 @@ def plan_stores(
     *,
     created_at_s: float,
     is_sent: Callable[[Entry], bool] = lambda entry: True,
-) -> StorePlan:
+) -> DatabaseSyncPlan:
     """Plan the part of a sync that covers stores; see `plan_sync`.
 
     `is_sent` returns whether the client has sent a file's contents.
@@ -72,7 +80,7 @@ def walk(list_names: Callable[[str], Collection[str]], top: str) -> Iterator[str
         waiting += paths
 
 
-def list_members(store: Store, list_names: Callable[[str], Collection[str]]) -> set[str]:
+def list_store_paths(store: Store, list_names: Callable[[str], Collection[str]]) -> set[str]:
     """Return the paths that belong to `store`, listing directories with `list_names`."""
     tops = {path for name in list_names(store.directory) if store.contains(path := join(store.directory, name))}
     parent, name = split(store.directory)
@@ -94,7 +102,7 @@ class _Planner:
         self._volume = volume
         self._created_at_s = created_at_s
         self._is_sent = is_sent
-        self._plan = StorePlan()
+        self._plan = DatabaseSyncPlan()
         self._client_names: dict[str, set[str]] = defaultdict(set)
         for directory, name in map(split, {*self._entries, *self._base}):
             self._client_names[directory].add(name)
@@ -107,7 +115,7 @@ class _Planner:
         entry = self._entries.get(path) or self._base.get(path)
         return entry is not None and entry.kind in ("file", "other") and bool(entry.content)
 
-    def run(self) -> StorePlan:
+    def run(self) -> DatabaseSyncPlan:
         edited = sorted(path for path in {*self._entries, *self._base} if self._is_edited(path))
         found = {path: store for path in edited if (store := self._finder.find(path)) is not None}
         # Replacing a directory with a file or a link would delete the stores below it.
@@ -117,7 +125,7 @@ class _Planner:
                 for store in filter(None, map(self._finder.find, walk(self._volume.list_names, path))):
                     covering[store].add(path)
         for store in sorted({*found.values(), *covering}, key=lambda store: (store.path, store.kind)):
-            self._decide(store, covering.get(store, set()))
+            self._plan_store(store, covering.get(store, set()))
         held = {path: entry for path, entry in self._base.items() if entry.kind == "other"}
         for path in held.keys() - self._plan.paths - set(edited):
             self._plan.paths.add(path)
@@ -131,25 +139,25 @@ class _Planner:
         is_other_kind = before.kind not in (entry.kind, "other")
         return is_other_kind or entry.content != before.content or entry.mode != before.mode
 
-    def _decide(self, store: Store, covering: set[str]) -> None:
+    def _plan_store(self, store: Store, covering: set[str]) -> None:
         paths = {
             path
-            for path in list_members(store, self._list_names) - self._plan.paths
-            if is_within(path, self._index.parts or [""]) and not self._is_plain_configuration(store, path)
+            for path in list_store_paths(store, self._list_names) - self._plan.paths
+            if is_within(path, self._index.parts or [""]) and not self._is_syncable_config_file(store, path)
         }
         present = {path: entry for path in paths if (entry := self._volume.peek(path)) is not None}
         # An empty directory is not a database yet.
         has_data = any(entry.kind != "directory" for entry in present.values())
-        is_live = self._is_live(store, paths, present, has_data=has_data)
-        edits = sorted(path for path in paths | covering if self._is_edited(path) and self._differs(path))
-        is_named = bool(edits) and self._is_named(store)
+        is_live = self._is_written_by_containers(store, paths, present, has_data=has_data)
+        edits = sorted(path for path in paths | covering if self._is_edited(path) and self._differs_from_volume(path))
+        is_named = bool(edits) and self._is_named_in_overwrite(store)
         if not (is_live or is_named) and not any(path in self._entries for path in edits):
             # The normal rules for deleted files apply. They never leave a mixture of old and new files.
             return
         self._plan.paths |= paths
         names = [split(path)[1] for path in paths if path in self._entries and split(path)[0] == store.directory]
         described = FolderDatabase(path=store.path, kind=store.kind, files=edits[:_LISTED_FILES])
-        is_safe = not is_live and (store.is_complete(names) or not has_data) and self._are_sent(edits)
+        is_safe = not is_live and (store.is_complete(names) or not has_data) and self._are_contents_uploaded(edits)
         if is_named:
             self._plan.replaced += [described] if has_data else []
             # Writers change files as they stop, so files that are currently equal must be sent too.
@@ -162,9 +170,9 @@ class _Planner:
             self._replace_store(store, paths, present, edits)
         else:
             self._plan.paths |= covering
-            self._skip(store, paths | covering, described)
+            self._skip_store(store, paths | covering, described)
 
-    def _are_sent(self, paths: Collection[str]) -> bool:
+    def _are_contents_uploaded(self, paths: Collection[str]) -> bool:
         """Return whether the client has sent the contents of all files among `paths`.
 
         The client omits a store that was open during its dry run, although the store may be closed by now.
@@ -172,18 +180,20 @@ class _Planner:
         entries = (self._entries[path] for path in paths if path in self._entries)
         return all(self._is_sent(entry) for entry in entries if entry.kind == "file")
 
-    def _is_plain_configuration(self, store: Store, path: str) -> bool:
+    def _is_syncable_config_file(self, store: Store, path: str) -> bool:
         if not store.is_configuration(path):
             return False
-        return path in self._index.overwrite or is_same(self._volume.check_once(path), self._base.get(path))
+        return path in self._index.overwrite or has_same_content(self._volume.check_once(path), self._base.get(path))
 
-    def _differs(self, path: str) -> bool:
+    def _differs_from_volume(self, path: str) -> bool:
         entry, found = self._entries.get(path), self._volume.peek(path)
         if entry is None or found is None or entry.kind != found.kind:
             return entry is not found
-        return not is_same(entry, self._volume.check_once(path))
+        return not has_same_content(entry, self._volume.check_once(path))
 
-    def _is_live(self, store: Store, paths: set[str], present: Mapping[str, Entry], *, has_data: bool) -> bool:
+    def _is_written_by_containers(
+        self, store: Store, paths: set[str], present: Mapping[str, Entry], *, has_data: bool
+    ) -> bool:
         """Return whether containers have written to the store, or may do so at any moment."""
         files = {path for path, entry in present.items() if entry.kind != "directory"}
         if self._has_base:
@@ -201,14 +211,14 @@ class _Planner:
             return True
         # Compare the newest files first: one difference is enough, and a store may be large.
         for path in sorted(files, key=lambda path: -present[path].modified_at_s):
-            if not is_same(self._volume.check_once(path), expected[path]):
+            if not has_same_content(self._volume.check_once(path), expected[path]):
                 return True
         # If the database file is mounted on its own, its WAL is inside the container and not visible in the volume.
         is_alone = store.path in self._index.parts and not is_within(store.directory, self._index.parts)
         hides_wal = is_alone and not self._index.read_only and uses_wal(self._volume.read_head(store.path) or b"")
         return self._has_base and bool(files) and (hides_wal or self._volume.is_open_for_writing(files))
 
-    def _is_named(self, store: Store) -> bool:
+    def _is_named_in_overwrite(self, store: Store) -> bool:
         """Return whether `overwrite` explicitly names the store.
 
         A parent directory does not count, since it may be named to resolve conflicts in other files.
@@ -230,7 +240,7 @@ class _Planner:
         plan.base |= {path: entries[path] for path in paths if path in entries}
         plan.changed.append(store)
 
-    def _skip(self, store: Store, paths: set[str], described: FolderDatabase) -> None:
+    def _skip_store(self, store: Store, paths: set[str], described: FolderDatabase) -> None:
         keep = self._index.keep
         is_accepted = is_within(store.path, keep) or any(map(store.contains, keep))
         if described.files and not is_accepted:

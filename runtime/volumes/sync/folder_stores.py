@@ -66,7 +66,7 @@ class Store(Struct, frozen=True, kw_only=True):
         return self.fills_directory and is_at_top and bool(_CONFIGURATION.fullmatch(name))
 
 
-class _Layout(Struct, frozen=True):
+class _DirectoryLayout(Struct, frozen=True):
     """A pattern for detecting a directory-based store: each of `markers` must match a name in the directory.
 
     `{stem}` must match the same text in all patterns.
@@ -78,44 +78,48 @@ class _Layout(Struct, frozen=True):
 
 
 _LAYOUTS = (
-    _Layout("PostgreSQL", ("PG_VERSION",)),
-    _Layout("MySQL or MariaDB", (r"ibdata1|mysql\.ibd|aria_log_control",)),
-    _Layout("MongoDB", (r"WiredTiger(\.wt|\.turtle)?|mongod\.lock|storage\.bson",)),
-    _Layout("SQL Server", (r"master\.mdf",)),
-    _Layout("ClickHouse", ("uuid", "metadata", "store")),
-    _Layout("CouchDB", (r"_dbs\.couch",)),
-    _Layout("Chroma", (r"chroma\.sqlite3",), r"chroma\.sqlite3.*|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"),
-    _Layout("Derby", (r"service\.properties", "seg0")),
-    _Layout("Elasticsearch", (r"node\.lock", "_state")),
-    _Layout("InfluxDB", (r"influxd\.bolt",)),
-    _Layout("Kafka", (r"meta\.properties", r"[a-z-]+-checkpoint")),
-    _Layout(
+    _DirectoryLayout("PostgreSQL", ("PG_VERSION",)),
+    _DirectoryLayout("MySQL or MariaDB", (r"ibdata1|mysql\.ibd|aria_log_control",)),
+    _DirectoryLayout("MongoDB", (r"WiredTiger(\.wt|\.turtle)?|mongod\.lock|storage\.bson",)),
+    _DirectoryLayout("SQL Server", (r"master\.mdf",)),
+    _DirectoryLayout("ClickHouse", ("uuid", "metadata", "store")),
+    _DirectoryLayout("CouchDB", (r"_dbs\.couch",)),
+    _DirectoryLayout("Chroma", (r"chroma\.sqlite3",), r"chroma\.sqlite3.*|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"),
+    _DirectoryLayout("Derby", (r"service\.properties", "seg0")),
+    _DirectoryLayout("Elasticsearch", (r"node\.lock", "_state")),
+    _DirectoryLayout("InfluxDB", (r"influxd\.bolt",)),
+    _DirectoryLayout("Kafka", (r"meta\.properties", r"[a-z-]+-checkpoint")),
+    _DirectoryLayout(
         "Lucene",
         (r"segments_[0-9a-z]+", r"_[0-9a-z]+\.si|write\.lock"),
         r"(pending_)?segments_.+|_[0-9a-z]+[._].+|write\.lock",
     ),
-    _Layout("Meilisearch", ("VERSION", "auth", "tasks", "update_files")),
-    _Layout("MinIO", (r"\.minio\.sys",)),
-    _Layout("Neo4j", (r"neostore|store_lock",)),
-    _Layout("Prometheus", ("chunks_head", "wal")),
-    _Layout("Qdrant", (r"raft_state\.json",)),
-    _Layout("RabbitMQ", (r"schema\.DAT|node-type\.txt",)),
-    _Layout(
+    _DirectoryLayout("Meilisearch", ("VERSION", "auth", "tasks", "update_files")),
+    _DirectoryLayout("MinIO", (r"\.minio\.sys",)),
+    _DirectoryLayout("Neo4j", (r"neostore|store_lock",)),
+    _DirectoryLayout("Prometheus", ("chunks_head", "wal")),
+    _DirectoryLayout("Qdrant", (r"raft_state\.json",)),
+    _DirectoryLayout("RabbitMQ", (r"schema\.DAT|node-type\.txt",)),
+    _DirectoryLayout(
         "LevelDB or RocksDB",
         (r"MANIFEST-\d+",),
         r"CURRENT(\..*)?|LOCK|LOG(\.old.*)?|IDENTITY|(MANIFEST|OPTIONS)-\d+.*|marker\..*|\d+\.\w+|archive|lost",
     ),
-    _Layout("Badger", ("MANIFEST", r"KEYREGISTRY|\d+\.vlog"), r"MANIFEST(-REWRITE)?|KEYREGISTRY|DISCARD|LOCK|\d+\.\w+"),
-    _Layout("LMDB", (r"data\.mdb|lock\.mdb",), r"data\.mdb|lock\.mdb"),
-    _Layout("Redis", (r".+\.(rdb|aof|aof\.manifest)|appendonlydir",), r".+\.(rdb|aof|aof\.manifest)|appendonlydir"),
-    _Layout("Berkeley DB", (r"__db\.\d{3}|log\.\d{10}",), r"__db\..+|log\.\d{10}|.+\.b?db"),
-    _Layout("H2", (r"{stem}\.(mv|h2)\.db",), r"{stem}\.(mv|h2|trace|lock|temp)\.db"),
-    _Layout(
+    _DirectoryLayout(
+        "Badger", ("MANIFEST", r"KEYREGISTRY|\d+\.vlog"), r"MANIFEST(-REWRITE)?|KEYREGISTRY|DISCARD|LOCK|\d+\.\w+"
+    ),
+    _DirectoryLayout("LMDB", (r"data\.mdb|lock\.mdb",), r"data\.mdb|lock\.mdb"),
+    _DirectoryLayout(
+        "Redis", (r".+\.(rdb|aof|aof\.manifest)|appendonlydir",), r".+\.(rdb|aof|aof\.manifest)|appendonlydir"
+    ),
+    _DirectoryLayout("Berkeley DB", (r"__db\.\d{3}|log\.\d{10}",), r"__db\..+|log\.\d{10}|.+\.b?db"),
+    _DirectoryLayout("H2", (r"{stem}\.(mv|h2)\.db",), r"{stem}\.(mv|h2|trace|lock|temp)\.db"),
+    _DirectoryLayout(
         "HSQLDB", (r"{stem}\.script", r"{stem}\.properties"), r"{stem}\.(script|properties|data|log|backup|lck|lobs)"
     ),
-    _Layout("dbm", (r"{stem}\.dir", r"{stem}\.(dat|pag)"), r"{stem}\.(dir|dat|pag|bak)"),
+    _DirectoryLayout("dbm", (r"{stem}\.dir", r"{stem}\.(dat|pag)"), r"{stem}\.(dir|dat|pag|bak)"),
 )
-_ETCD = _Layout("etcd", ("snap", "wal"))
+_ETCD = _DirectoryLayout("etcd", ("snap", "wal"))
 """Matched only in a directory named `member`, because source code may use these names too."""
 _ANY_MARKER = re.compile(
     "|".join(f"(?:{marker.replace('{stem}', '.+')})" for layout in (*_LAYOUTS, _ETCD) for marker in layout.markers)
@@ -179,10 +183,13 @@ class StoreFinder:
         directory, name = split(path)
         companion = _COMPANION.fullmatch(name)
         mains = [companion[1]] if companion else []
-        if "-log" in name and self._identify(join(directory, main := "".join(name.rsplit("-log", 1)))) == "LiteDB":
+        if (
+            "-log" in name
+            and self._identify_store_kind(join(directory, main := "".join(name.rsplit("-log", 1)))) == "LiteDB"
+        ):
             mains.append(main)
         for main in (*mains, name):
-            if kind := self._identify(join(directory, main)):
+            if kind := self._identify_store_kind(join(directory, main)):
                 members = f"{re.escape(main)}(?:{_SUFFIX})?"
                 if kind == "LiteDB":
                     stem, dot, extension = main.rpartition(".")
@@ -193,7 +200,7 @@ class StoreFinder:
                 )
         return None
 
-    def _identify(self, path: str) -> str:
+    def _identify_store_kind(self, path: str) -> str:
         """Return the kind of store whose main file is `path`, or "" if it is not a store's main file."""
         directory, name = split(path)
         if name in ("", ".", ".."):
@@ -237,12 +244,12 @@ def uses_wal(head: bytes) -> bool:
     return head.startswith(_MAGIC[0][2]) and head[18:19] == b"\2"
 
 
-def _fill_in_stems(layout: _Layout, names: Collection[str]) -> list[_Layout]:
+def _fill_in_stems(layout: _DirectoryLayout, names: Collection[str]) -> list[_DirectoryLayout]:
     if "{stem}" not in layout.members:
         return [layout]
     matches = (re.fullmatch(layout.markers[0].replace("{stem}", "(.+)"), name) for name in names)
     return [
-        _Layout(
+        _DirectoryLayout(
             layout.kind,
             tuple(marker.replace("{stem}", stem) for marker in layout.markers),
             layout.members.replace("{stem}", stem),

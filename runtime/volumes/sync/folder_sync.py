@@ -23,24 +23,24 @@ import msgspec
 from msgspec.structs import replace
 
 from runtime.volumes.archives.archive import ArchiveError, read_archive
-from runtime.volumes.browsing import open_regular
+from runtime.volumes.browsing import open_regular_file
 from runtime.volumes.directories import staging_beside
 from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
 from runtime.volumes.sync.folder_entries import describe_file
 from runtime.volumes.sync.folder_plan import (
     INDEX,
+    DatabaseSyncPlan,
     Entry,
     FolderDatabase,
     FolderIndex,
-    StorePlan,
     SyncPlan,
     SyncReport,
     plan_sync,
 )
-from runtime.volumes.sync.folder_store_plan import list_members, plan_stores
+from runtime.volumes.sync.folder_store_plan import list_store_paths, plan_stores
 from runtime.volumes.sync.folder_stores import HEAD_BYTES, Store
 from runtime.volumes.sync.open_files import has_writer
-from runtime.volumes.sync.sync_base import read_base, write_base
+from runtime.volumes.sync.sync_base import read_sync_record, write_base
 
 _MAX_INDEX_BYTES = 128 * 1024 * 1024
 """The size limit of a folder's index, which fits about 700,000 files."""
@@ -49,7 +49,7 @@ _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _FILE = os.O_NOFOLLOW | os.O_NONBLOCK
 
 
-class Guard(Protocol):
+class SyncGuard(Protocol):
     """Protects a volume that is in use during a sync. The methods raise VolumeError."""
 
     def stop_writers(self) -> None:
@@ -63,7 +63,7 @@ class Guard(Protocol):
 
 
 def sync_folder(
-    directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, guard: Guard | None = None
+    directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, guard: SyncGuard | None = None
 ) -> SyncReport:
     """Compare `directory` with the folder described by the archive in `read`, and apply the folder's edits.
 
@@ -74,7 +74,7 @@ def sync_folder(
     """
     with staging_beside(directory) as staging:
         read_archive(staging, read)
-        index, recorded = _read_index(staging), load_base(directory)
+        index, recorded = _read_index(staging), load_last_sync_entries(directory)
         is_empty, sent = not os.listdir(directory), set(os.listdir(staging))
         base = {} if recorded is None and is_empty else recorded
 
@@ -86,7 +86,7 @@ def sync_folder(
             stores = plan_stores(index, base, volume, created_at_s=created_at_s, is_sent=is_sent)
             plan = plan_sync(index, base, volume.check_once, created_at_s=created_at_s, stores=stores)
             if not (dry_run or plan.conflicts):
-                _check_contents(plan, index, staging)
+                _verify_uploaded_digests(plan, index, staging)
             return plan, volume
 
         plan, volume = make_plan()
@@ -98,10 +98,10 @@ def sync_folder(
         is_guarded = plan.changes_files and not is_empty
         with guard.protect(plan, index, volume) if guard and is_guarded else nullcontext("") as kept:
             for store in plan.stores.idle:
-                volume.require_idle(store)
+                volume.require_store_idle(store)
             apply_plan(plan, index.entries, volume, staging, mounted=index.parts)
             if plan.base != recorded:
-                save_base(directory, plan.base)
+                save_last_sync_entries(directory, plan.base)
         # Older clients print only this field.
         remarks = (kept, _describe_skipped(plan.stores.skipped))
         return replace(plan.report(recorded), kept="; ".join(filter(None, remarks)))
@@ -113,28 +113,30 @@ def _describe_skipped(skipped: Sequence[FolderDatabase]) -> str:
     return names and f"skipped the live database{'s' * (len(skipped) > 1)} {names}{more}"
 
 
-def compare_with_base(directory: Path, read: IO[bytes]) -> SyncReport:
+def compare_with_last_sync(directory: Path, read: IO[bytes]) -> SyncReport:
     """Return a dry-run report based only on the last sync's record, without reading the volume's files.
 
     For volumes that only syncs modify. Raises the same errors as `sync_folder`.
     """
     with staging_beside(directory) as staging:
         read_archive(staging, read)
-        index, recorded = _read_index(staging), load_base(directory)
-    return plan_sync(index, recorded or {}, (recorded or {}).get, created_at_s=0.0, stores=StorePlan()).report(recorded)
+        index, recorded = _read_index(staging), load_last_sync_entries(directory)
+    return plan_sync(index, recorded or {}, (recorded or {}).get, created_at_s=0.0, stores=DatabaseSyncPlan()).report(
+        recorded
+    )
 
 
-def load_base(directory: Path) -> dict[str, Entry] | None:
-    base = read_base(directory)
+def load_last_sync_entries(directory: Path) -> dict[str, Entry] | None:
+    base = read_sync_record(directory)
     return None if base is None else msgspec.msgpack.decode(base, type=dict[str, Entry])
 
 
-def save_base(directory: Path, base: Mapping[str, Entry]) -> None:
+def save_last_sync_entries(directory: Path, base: Mapping[str, Entry]) -> None:
     write_base(directory, msgspec.msgpack.encode(base))
 
 
 def _read_index(staging: Path) -> FolderIndex:
-    path = _find_member(staging, INDEX, INDEX)
+    path = _require_staged_file(staging, INDEX, INDEX)
     try:
         if path.stat().st_size > _MAX_INDEX_BYTES:
             raise ValueError(f"expected {_MAX_INDEX_BYTES >> 20} MiB at most")
@@ -145,18 +147,18 @@ def _read_index(staging: Path) -> FolderIndex:
     return index
 
 
-def _find_member(staging: Path, name: str, what: str) -> Path:
+def _require_staged_file(staging: Path, name: str, what: str) -> Path:
     path = staging / name
     if "/" in name or len(name) > 64 or path.is_symlink() or not path.is_file():
         raise ArchiveError(f"the archive lacks the contents of {what}")
     return path
 
 
-def _check_contents(plan: SyncPlan, index: FolderIndex, staging: Path) -> None:
+def _verify_uploaded_digests(plan: SyncPlan, index: FolderIndex, staging: Path) -> None:
     entries = index.entries
     for path in plan.copied:
         if entries[path].kind == "file":
-            with _find_member(staging, entries[path].content, repr(path)).open("rb") as file:
+            with _require_staged_file(staging, entries[path].content, repr(path)).open("rb") as file:
                 if hashlib.file_digest(file, "sha256").hexdigest() != entries[path].content:
                     raise ArchiveError(f"{path!r} has changed while it was read")
 
@@ -197,7 +199,7 @@ class VolumeFiles:
         self._names: dict[str, frozenset[str]] = {}
 
     @contextmanager
-    def _enter(self, path: str) -> Iterator[tuple[int, str]]:
+    def _open_parent_directory(self, path: str) -> Iterator[tuple[int, str]]:
         """Yield the descriptor of the path's parent directory, and the path's last component."""
         *parents, name = path.split("/")
         folder = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -217,7 +219,7 @@ class VolumeFiles:
         return self._describe(path, is_read=False)
 
     def _describe(self, path: str, *, is_read: bool) -> Entry | None:
-        with _suppress_missing(), self._enter(path) as (folder, name):
+        with _suppress_missing(), self._open_parent_directory(path) as (folder, name):
             if path not in self._seen:
                 self._seen[path] = os.lstat(name, dir_fd=folder)
             if (status := self._seen[path]) is not None:
@@ -228,14 +230,14 @@ class VolumeFiles:
     def list_names(self, path: str) -> frozenset[str]:
         if path not in self._names:
             self._names[path] = frozenset()
-            with _suppress_missing(), self._enter(join(path, ".")) as (folder, _):
+            with _suppress_missing(), self._open_parent_directory(join(path, ".")) as (folder, _):
                 self._names[path] = frozenset(os.listdir(folder))
         return self._names[path]
 
     def open(self, path: str) -> IO[bytes]:
         """Open a regular file for reading. Raises OSError, PathMissing or PathRefused."""
-        with self._enter(path) as (folder, name):
-            return os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb")
+        with self._open_parent_directory(path) as (folder, name):
+            return os.fdopen(open_regular_file(folder, name, path, os.O_RDONLY), "rb")
 
     def read_head(self, path: str) -> bytes | None:
         if (found := self.peek(path)) is not None and found.kind == "file":
@@ -247,13 +249,13 @@ class VolumeFiles:
         seen = {path: status for path in paths if (status := self._seen.get(path)) is not None}
         return has_writer({basename(path) for path in seen}, {(each.st_dev, each.st_ino) for each in seen.values()})
 
-    def require_idle(self, store: Store) -> None:
+    def require_store_idle(self, store: Store) -> None:
         """Raise VolumeBusy if a container has changed the store or opened it for writing since it was inspected."""
         now = VolumeFiles(self.directory)
-        members = list_members(store, now.list_names)
+        members = list_store_paths(store, now.list_names)
         files = [path for path in members if (found := now.peek(path)) is not None and found.kind == "file"]
         if (
-            members != list_members(store, self.list_names)
+            members != list_store_paths(store, self.list_names)
             or any(
                 _file_identity(now._seen[path]) != _file_identity(self._seen.get(path, now._seen[path]))
                 for path in files
@@ -264,7 +266,7 @@ class VolumeFiles:
                 f"a container has just opened the database {store.path!r}, so it was not replaced: try again"
             )
 
-    def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
+    def _stat_if_unchanged(self, path: str, folder: int, name: str) -> os.stat_result | None:
         """Return the status of `path`, or None if missing. Raises VolumeBusy if it has changed since `check_once`."""
         try:
             status = os.lstat(name, dir_fd=folder)
@@ -275,7 +277,7 @@ class VolumeFiles:
         return status
 
     def set_mode(self, path: str, mode: int) -> None:
-        with self._enter(path) as (folder, name):
+        with self._open_parent_directory(path) as (folder, name):
             descriptor = os.open(name, os.O_RDONLY | _FILE, dir_fd=folder)
             try:
                 os.fchmod(descriptor, mode)
@@ -284,8 +286,8 @@ class VolumeFiles:
 
     def remove(self, path: str) -> None:
         """Remove a file or an empty directory. A directory that still contains files is left in place."""
-        with self._enter(path) as (folder, name):
-            status = self._check(path, folder, name)
+        with self._open_parent_directory(path) as (folder, name):
+            status = self._stat_if_unchanged(path, folder, name)
             if status is not None and not stat.S_ISDIR(status.st_mode):
                 os.unlink(name, dir_fd=folder)
             elif status is not None:
@@ -302,8 +304,8 @@ class VolumeFiles:
         `is_mounted` is true, containers mount this single file, so it is rewritten in place: after a rename, they would
         be writing to a deleted file.
         """
-        with self._enter(path) as (folder, name):
-            old = self._check(path, folder, name)
+        with self._open_parent_directory(path) as (folder, name):
+            old = self._stat_if_unchanged(path, folder, name)
             if old is not None and stat.S_ISREG(old.st_mode) and entry.kind == "file" and not is_exact:
                 if is_mounted:
                     _write(os.open(name, os.O_WRONLY | _FILE, dir_fd=folder), staging / entry.content)
@@ -312,7 +314,7 @@ class VolumeFiles:
             new = f".hivemind-{secrets.token_hex(8)}"
             try:
                 _create(new, folder, entry, staging)
-                old = self._check(path, folder, name)
+                old = self._stat_if_unchanged(path, folder, name)
                 if old is not None and stat.S_ISDIR(old.st_mode):
                     if entry.kind == "directory":
                         return

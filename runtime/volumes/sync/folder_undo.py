@@ -1,7 +1,7 @@
 """Records the changes that a folder sync makes to a volume, and rolls them back.
 
-The record is a "partial copy": a directory with the `Changes` in `changes.json`, and the replaced and removed files
-under `files`. A rollback is a sync from that copy, so it can itself be recorded and rolled back.
+The record is a "partial copy": a directory with the `SyncUndoRecord` in `changes.json`, and the replaced and removed
+files under `files`. A rollback is a sync from that copy, so it can itself be recorded and rolled back.
 
 The functions block, and raise OSError.
 """
@@ -22,16 +22,16 @@ from msgspec.structs import replace
 from consensus import durable
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
-from runtime.volumes.sync.folder_plan import Entry, StorePlan, SyncPlan, list_parents
-from runtime.volumes.sync.folder_store_plan import list_members, walk
+from runtime.volumes.sync.folder_plan import DatabaseSyncPlan, Entry, SyncPlan, list_parents
+from runtime.volumes.sync.folder_store_plan import list_store_paths, walk
 from runtime.volumes.sync.folder_stores import Store, StoreFinder
-from runtime.volumes.sync.folder_sync import VolumeFiles, apply_plan, load_base, save_base
+from runtime.volumes.sync.folder_sync import VolumeFiles, apply_plan, load_last_sync_entries, save_last_sync_entries
 
 FILES = "files"
 _CHANGES = "changes.json"
 
 
-class Changes(Struct, frozen=True, kw_only=True):
+class SyncUndoRecord(Struct, frozen=True, kw_only=True):
     """The previous state of everything that a sync changed in a volume.
 
     Attributes:
@@ -54,17 +54,17 @@ class Changes(Struct, frozen=True, kw_only=True):
 class _Journal(Struct, frozen=True):
     """The crash recovery journal of a sync. `files` is the directory with the files of `changes.replaced`."""
 
-    changes: Changes
+    changes: SyncUndoRecord
     files: str
 
 
-def describe_changes(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles) -> Changes:
+def build_undo_record(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles) -> SyncUndoRecord:
     """Return what `apply_plan` is about to change."""
     paths = {*plan.copied, *plan.removed}
     for path in plan.copied:
         paths.update(() if entries[path].kind == "directory" else walk(volume.list_names, path))
     for store in plan.stores.changed:
-        paths |= list_members(store, volume.list_names)
+        paths |= list_store_paths(store, volume.list_names)
     if any("\ud800" <= letter <= "\udfff" for path in paths for letter in path):
         raise VolumeError("a file that would be replaced has a name that is not UTF-8, so it cannot be kept")
     found = {path: volume.peek(path) for path in sorted(paths)}
@@ -74,8 +74,8 @@ def describe_changes(plan: SyncPlan, entries: Mapping[str, Entry], volume: Volum
         if entry is not None and entry.kind != "other"
     }
     parents = sorted({parent for path in replaced for parent in list_parents(path)})
-    base = load_base(volume.directory) or {}
-    return Changes(
+    base = load_last_sync_entries(volume.directory) or {}
+    return SyncUndoRecord(
         replaced=replaced,
         parents={path: entry for path in parents if (entry := volume.peek(path)) is not None},
         added=[path for path in plan.copied if path not in replaced],
@@ -85,7 +85,7 @@ def describe_changes(plan: SyncPlan, entries: Mapping[str, Entry], volume: Volum
     )
 
 
-def write_partial_copy(changes: Changes, volume: VolumeFiles, target: Path) -> None:
+def write_partial_copy(changes: SyncUndoRecord, volume: VolumeFiles, target: Path) -> None:
     """Durably save `changes` and the files that they replace in the empty directory `target`.
 
     Raises VolumeError if a container has removed a file in the meantime.
@@ -100,10 +100,10 @@ def write_partial_copy(changes: Changes, volume: VolumeFiles, target: Path) -> N
     btrfs.sync(target)
 
 
-def read_changes(partial_copy: Path) -> Changes:
+def read_changes(partial_copy: Path) -> SyncUndoRecord:
     """Load the changes recorded in a partial copy. Raises VolumeError if the copy is damaged."""
     try:
-        changes = msgspec.json.decode((partial_copy / _CHANGES).read_bytes(), type=Changes)
+        changes = msgspec.json.decode((partial_copy / _CHANGES).read_bytes(), type=SyncUndoRecord)
     except (FileNotFoundError, msgspec.DecodeError) as error:
         raise VolumeError(f"the kept copy has no valid {_CHANGES}: {error}") from error
     for path, entry in changes.replaced.items():
@@ -112,7 +112,7 @@ def read_changes(partial_copy: Path) -> Changes:
     return changes
 
 
-def plan_revert(changes: Changes, volume: VolumeFiles) -> tuple[SyncPlan, dict[str, Entry]]:
+def plan_revert(changes: SyncUndoRecord, volume: VolumeFiles) -> tuple[SyncPlan, dict[str, Entry]]:
     """Return the plan that rolls back `changes`, and its entries. All containers must be stopped."""
     entries = {**changes.modes, **changes.replaced}
     copied = {path for path, entry in changes.replaced.items() if entry.kind != "directory"}
@@ -124,8 +124,8 @@ def plan_revert(changes: Changes, volume: VolumeFiles) -> tuple[SyncPlan, dict[s
     finder = StoreFinder(volume.list_names, volume.read_head, lambda path: False)
     found = ((path, finder.find_by_main_file(path)) for path in (*changes.replaced, *changes.added))
     stores = list(dict.fromkeys([*changes.stores, *(store for path, store in found if store and store.path == path)]))
-    later = {path for store in stores for path in list_members(store, volume.list_names)}
-    base = {**(load_base(volume.directory) or {}), **changes.base}
+    later = {path for store in stores for path in list_store_paths(store, volume.list_names)}
+    base = {**(load_last_sync_entries(volume.directory) or {}), **changes.base}
     plan = SyncPlan(
         copied=sorted(copied),
         removed=sorted(path for path in {*changes.added, *later} - changes.replaced.keys() if volume.peek(path)),
@@ -133,7 +133,7 @@ def plan_revert(changes: Changes, volume: VolumeFiles) -> tuple[SyncPlan, dict[s
         left=[],
         modes=[path for path, entry in changes.modes.items() if _has_kind(volume, path, entry.kind)],
         base={path: entry for path, entry in base.items() if entry is not None},
-        stores=StorePlan(changed=stores),
+        stores=DatabaseSyncPlan(changed=stores),
     )
     for path in copied:
         volume.peek(path)
@@ -147,17 +147,17 @@ def _has_kind(volume: VolumeFiles, path: str, kind: str) -> bool:
 def apply_revert(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles, files: Path) -> None:
     """Apply the result of `plan_revert`. The directory `files` holds the replaced files at their original paths."""
     apply_plan(plan, entries, volume, files, is_exact=True)
-    save_base(volume.directory, plan.base)
+    save_last_sync_entries(volume.directory, plan.base)
 
 
 @contextmanager
-def all_or_nothing(directory: Path, changes: Changes, files: Path) -> Iterator[None]:
+def all_or_nothing(directory: Path, changes: SyncUndoRecord, files: Path) -> Iterator[None]:
     """Roll back `changes` if the block fails. No writer may run during the block.
 
     After a crash, `roll_back_unfinished` performs the rollback.
     """
     journal = _locate_journal(directory)
-    with _locked(directory):
+    with _lock_parent_directory(directory):
         durable.write(journal, msgspec.msgpack.encode(_Journal(changes, str(files))))
         try:
             yield
@@ -167,7 +167,7 @@ def all_or_nothing(directory: Path, changes: Changes, files: Path) -> Iterator[N
         _drop_journal(directory)
 
 
-def is_unfinished(directory: Path) -> bool:
+def has_unfinished_sync(directory: Path) -> bool:
     """Return whether `directory` may hold a partly applied sync that replaces a store.
 
     Fast enough to call from the event loop.
@@ -180,9 +180,9 @@ def roll_back_unfinished(directory: Path) -> None:
 
     Call this before a container mounts `directory`.
     """
-    if is_unfinished(directory):
-        with _locked(directory):
-            if is_unfinished(directory):
+    if has_unfinished_sync(directory):
+        with _lock_parent_directory(directory):
+            if has_unfinished_sync(directory):
                 _roll_back(directory)
 
 
@@ -207,7 +207,7 @@ def _locate_journal(directory: Path) -> Path:
 
 
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def _lock_parent_directory(directory: Path) -> Iterator[None]:
     """Hold an exclusive lock on the directory's parent, since containers may lock the directory itself."""
     descriptor = os.open(directory.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:

@@ -29,15 +29,15 @@ _MAX_PARTS = 900
 """A file's attribute names must fit into 64 KiB to be listed, and two records briefly coexist during a write."""
 
 
-def locate_base(directory: Path) -> Path:
+def get_sync_record_path(directory: Path) -> Path:
     """Return the path of the record file for a directory outside the storage pool."""
     return directory.parent / f".hivemind-base-{directory.name}"
 
 
-def read_base(directory: Path) -> bytes | None:
+def read_sync_record(directory: Path) -> bytes | None:
     """Return the record; None if there is none."""
     try:
-        return locate_base(directory).read_bytes()
+        return get_sync_record_path(directory).read_bytes()
     except FileNotFoundError:
         if not _has_attributes(directory):
             return None
@@ -58,7 +58,7 @@ def write_base(directory: Path, base: bytes | None) -> None:
     starts, name = range(0, len(packed), _PART_BYTES), secrets.token_hex(2)
     is_inside = base is not None and len(starts) <= _MAX_PARTS and _has_attributes(directory)
     if base is not None and not is_inside:
-        durable.write(locate_base(directory), base)
+        durable.write(get_sync_record_path(directory), base)
     if _has_attributes(directory):
         former = [key for key in os.listxattr(directory) if key.startswith(HIVEMIND_XATTR_PREFIX)]
         while any(key.startswith(f"{HIVEMIND_XATTR_PREFIX}{name}.") for key in former):
@@ -72,19 +72,19 @@ def write_base(directory: Path, base: bytes | None) -> None:
                 os.removexattr(directory, key)
         durable.sync_directory(directory)
     if base is None or is_inside:
-        locate_base(directory).unlink(missing_ok=True)
+        get_sync_record_path(directory).unlink(missing_ok=True)
 
 
-def copy_base(directory: Path, target: Path) -> None:
+def copy_sync_record(directory: Path, target: Path) -> None:
     """Copy the sync record of `directory` to `target`, which must be an exact copy of it."""
-    if (base := read_base(directory)) is not None:
+    if (base := read_sync_record(directory)) is not None:
         write_base(target, base)
 
 
-def migrate_base(directory: Path) -> None:
+def migrate_sync_record(directory: Path) -> None:
     """Move a record that an earlier version stored next to a subvolume into the subvolume's attributes."""
-    if _has_attributes(directory) and locate_base(directory).exists():
-        copy_base(directory, directory)
+    if _has_attributes(directory) and get_sync_record_path(directory).exists():
+        copy_sync_record(directory, directory)
 
 
 def _has_attributes(directory: Path) -> bool:

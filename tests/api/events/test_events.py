@@ -10,7 +10,7 @@ import trio
 import trio.testing
 from quart.testing.connections import WebsocketResponseError
 
-from api.events.feed import Feed, Filter
+from api.events.feed import EventFeed, EventFilter
 from api.events.sse import EventBody
 from api.events.websocket import TOO_SLOW
 from api.events.websocket import run as run_socket
@@ -20,7 +20,7 @@ from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.model.event import EventType
 from consensus.replica.events import EventLog
 
-ALL = Filter(EVERYWHERE)
+ALL = EventFilter(EVERYWHERE)
 
 
 class Sink:
@@ -55,7 +55,7 @@ def sse_events(text: str) -> list[dict[str, Any]]:
     return events
 
 
-async def collect(feed: Feed) -> list[dict[str, Any]]:
+async def collect(feed: EventFeed) -> list[dict[str, Any]]:
     events: list[dict[str, Any]] = []
     while ready := feed.ready():
         events += [{"type": event.type, "data": event.data, "id": event.id} for event in ready]
@@ -112,21 +112,21 @@ async def test_resuming_after_any_event_neither_skips_nor_repeats_events(world: 
     await world.deploy("db", replicas=1)
     other = make_world()
     other.fsm.restore(world.fsm.freeze()())
-    history = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
+    history = await collect(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
     assert len(history) > 10
     for position, event in enumerate(history):
-        resumed = await collect(Feed(other.fsm, since=event["id"], wanted=ALL))
+        resumed = await collect(EventFeed(other.fsm, since=event["id"], wanted=ALL))
         assert resumed == history[position + 1 :]
 
 
 async def test_sse_and_websocket_send_the_same_events(world: Any, admin: Any) -> None:
     await world.deploy(replicas=2)
-    expected = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
+    expected = await collect(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
     sink, closing = Sink(), ShutdownSignal()
     with trio.move_on_after(0.2):
         await run_socket(
             sink,
-            Feed(world.fsm, since="e1.0.0", wanted=ALL),
+            EventFeed(world.fsm, since="e1.0.0", wanted=ALL),
             closing,
             world.cluster,
             heartbeat_s=15,
@@ -154,7 +154,7 @@ async def test_filters(world: Any) -> None:
 
     async def matching(types: tuple[str, ...] = (), resources: tuple[str, ...] = ()) -> list[dict[str, Any]]:
         return await collect(
-            Feed(world.fsm, since="e1.0.0", wanted=Filter.of(world.fsm.state, EVERYWHERE, types, resources))
+            EventFeed(world.fsm, since="e1.0.0", wanted=EventFilter.of(world.fsm.state, EVERYWHERE, types, resources))
         )
 
     assert {e["type"] for e in await matching(("node.joined", "container_started"))} == {
@@ -167,22 +167,22 @@ async def test_filters(world: Any) -> None:
     assert {e["type"] for e in await matching((), ("services",))} == {"service_updated"}
     assert await matching((), ("app/none",)) == []
     for kind in EventType:
-        assert Filter.of(world.fsm.state, EVERYWHERE, [kind.value.replace("_", ".", 1)], []).types == {kind.value}
+        assert EventFilter.of(world.fsm.state, EVERYWHERE, [kind.value.replace("_", ".", 1)], []).types == {kind.value}
     with pytest.raises(InvalidRequest, match="types"):
-        Filter.of(world.fsm.state, EVERYWHERE, ["nothing"], [])
+        EventFilter.of(world.fsm.state, EVERYWHERE, ["nothing"], [])
 
 
 async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events(world: Any) -> None:
     world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)
     await world.deploy(replicas=6)
-    received = await collect(Feed(world.fsm, since="e1.0.0", wanted=ALL))
+    received = await collect(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
     assert received[0]["type"] == "gap"
     assert received[0]["data"]["after"] == "e1.0.0"
     assert received[0]["data"]["until"] == received[0]["id"]
     assert "gap" not in {event["type"] for event in received[1:]}
-    resumed = await collect(Feed(world.fsm, since=received[0]["id"], wanted=ALL))
+    resumed = await collect(EventFeed(world.fsm, since=received[0]["id"], wanted=ALL))
     assert resumed == received[1:]
-    other_epoch = await collect(Feed(world.fsm, since="e0.999.0", wanted=ALL))
+    other_epoch = await collect(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
     assert other_epoch[0]["type"] == "gap"
     assert other_epoch[1:] == received[1:]
 
@@ -191,7 +191,7 @@ async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any)
     """While the client takes one message, more events occur than the event log keeps."""
     world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)
     sink = Sink()
-    feed = Feed(world.fsm, since=None, wanted=ALL)
+    feed = EventFeed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
 
@@ -212,7 +212,7 @@ async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any)
 
 async def test_expired_credentials_close_the_socket(world: Any) -> None:
     sink = Sink()
-    feed = Feed(world.fsm, since=None, wanted=ALL)
+    feed = EventFeed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         await run_socket(sink, feed, ShutdownSignal(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: False)
     assert sink.closed is not None
@@ -221,8 +221,8 @@ async def test_expired_credentials_close_the_socket(world: Any) -> None:
 
 async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
     """A client whose filter matches no event must still be able to resume."""
-    wanted = Filter.of(world.fsm.state, EVERYWHERE, ("alert_created",), ())
-    feed = Feed(world.fsm, since=None, wanted=wanted)
+    wanted = EventFilter.of(world.fsm.state, EVERYWHERE, ("alert_created",), ())
+    feed = EventFeed(world.fsm, since=None, wanted=wanted)
     body = EventBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: True)
     with trio.fail_after(5):
         start = await body.__anext__()
@@ -236,7 +236,7 @@ async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
 
 async def test_an_idle_feed_costs_nothing_and_shutdown_wakes_it(world: Any) -> None:
     sink, closing = Sink(), ShutdownSignal()
-    feed = Feed(world.fsm, since=None, wanted=ALL)
+    feed = EventFeed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
 

@@ -10,8 +10,8 @@ import trio
 import trio.testing
 from quart.testing.connections import WebsocketResponseError
 
-from api.catalog import all_routes, all_sockets
-from api.events.feed import Feed, Filter
+from api.catalog import all_routes, list_websocket_routes
+from api.events.feed import EventFeed, EventFilter
 from api.events.sse import EventBody
 from api.http.closing import ShutdownSignal
 from api.http.request import Request
@@ -35,7 +35,7 @@ def lose_leader(world: Any, for_s: float = 5.0) -> None:
 
 
 def test_every_websocket_is_covered() -> None:
-    assert {route.path for route in all_sockets()} == {*SOCKETS, *NEED_NO_LEADER}
+    assert {route.path for route in list_websocket_routes()} == {*SOCKETS, *NEED_NO_LEADER}
 
 
 @pytest.mark.parametrize("path", SOCKETS)
@@ -80,7 +80,7 @@ async def test_a_stream_signals_the_loss_of_the_leader(route, monkeypatch) -> No
 
 
 async def test_neither_filtered_events_nor_an_election_disturb_heartbeats(world, mock_clock) -> None:
-    feed = Feed(world.fsm, since=None, wanted=Filter(EVERYWHERE, frozenset({"alert_created"})))
+    feed = EventFeed(world.fsm, since=None, wanted=EventFilter(EVERYWHERE, frozenset({"alert_created"})))
     body = EventBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
     await anext(body)
     lose_leader(world, for_s=2)
@@ -136,7 +136,7 @@ async def test_a_node_that_cannot_catch_up_is_not_ready(world, monkeypatch) -> N
 async def test_the_header_of_a_reconnecting_browser_overrides_its_first_position(world, admin) -> None:
     await world.deploy(replicas=1)
     world.app.closing.close()
-    newest = Feed(world.fsm, since=None, wanted=Filter(EVERYWHERE)).last_id
+    newest = EventFeed(world.fsm, since=None, wanted=EventFilter(EVERYWHERE)).last_id
     headers = {**admin.headers, "Last-Event-ID": newest}
     answer = await world.app.test_client().get("/api/stream/events?since=e1.0.0", headers=headers)
     assert (answer.status_code, b"data:" in await answer.get_data()) == (200, False)

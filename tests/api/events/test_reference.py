@@ -9,7 +9,7 @@ from api.events.feed import GAP
 from api.events.reference import EVENTS
 from consensus import commands
 from consensus.model.backup_policy import PointReport
-from consensus.model.copy_record import unique_name
+from consensus.model.copy_record import make_unique_engine_name
 from consensus.model.event import EventType
 from consensus.model.node_pool import NodePoolReport
 from tests.api.populated_world import PopulatedWorld
@@ -36,7 +36,10 @@ async def cause_rare_events(world):
     await world.do(commands.ReportNodePool(NodePoolReport(name="demo", message="full")))
     await world.copy("moved")
     await world.do(commands.BeginHandover("moved", "node-2"))
-    group, names = world.find_group("moved"), {"moved": unique_name("c1", "node-2", "moved", "moved", pooled=True)}
+    group, names = (
+        world.find_group("moved"),
+        {"moved": make_unique_engine_name("c1", "node-2", "moved", "moved", pooled=True)},
+    )
     await world.do(commands.StopForHandover(group.id, group.epoch, group.handover.since_s))
     await world.do(commands.FinishHandover(group.id, group.epoch, group.handover.since_s, names))
     await world.copy("files")

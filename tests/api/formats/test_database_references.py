@@ -10,7 +10,7 @@ from api.formats.compose.loader.env_file import parse_pasted_variables
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.loading import load
 from consensus.model.database_logins import make_url
-from consensus.model.database_variables import expand_names, map_database_variables
+from consensus.model.database_variables import expand_variable_references, map_database_variables
 
 VARIABLES = map_database_variables({"main-db": ("postgres", "DATABASE_URL")})
 URL = make_url("main-db", "postgres")
@@ -47,4 +47,4 @@ def test_pasted_values_keep_their_references_for_the_cluster():
     text = "A=${DATABASE_URL}?$$x\nB='${DATABASE_URL}'\nC=$A/\nDATABASE_URL=own\nD=$DATABASE_URL\n"
     values, warnings, templates = parse_pasted_variables(text, ["DATABASE_URL"])
     assert (warnings, templates, values["B"], values["D"]) == ([], ["A", "C"], "${DATABASE_URL}", "own")
-    assert [expand_names(values[name], VARIABLES) for name in templates] == [f"{URL}?$x", f"{URL}?$x/"]
+    assert [expand_variable_references(values[name], VARIABLES) for name in templates] == [f"{URL}?$x", f"{URL}?$x/"]

@@ -20,7 +20,7 @@ from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project
 from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import StackBuild
-from hivemind.deploying.build_context import read_context
+from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.project_files import read_project
 from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, list_context_sources
 
@@ -327,7 +327,7 @@ def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(ma
 def test_git_data_and_variables_stay_out_of_the_image(make):
     hidden = [".git/config", ".env", ".env.local", "in/.env", "node_modules/a/b.js"]
     folder = make({"index.html": "", ".dockerignore": "!.env\nnotes", "notes": "", **dict.fromkeys(hidden, "")})
-    context = read_context(folder, inline=generate(folder).recipe.dockerfile)
+    context = read_build_context(folder, inline=generate(folder).recipe.dockerfile)
     assert [name for name, _ in context.list_files()] == [".dockerignore", "in", "index.html"]
 
 

@@ -11,7 +11,7 @@ from itertools import product
 import pytest
 
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.generation import describe_env_file, generate_project
+from api.formats.detection.generation import generate_project, warn_about_env_file
 from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build import StackBuild
 from hivemind.deploying.events import DeployWarning
@@ -401,7 +401,7 @@ def test_what_may_not_work_in_production_causes_a_warning(make, files, warning, 
     [("ENVIRONMENT", "development", True), ("DJANGO_DEBUG", "True", True), ("DEBUG", "0", False), ("A", "dev", False)],
 )
 def test_a_development_mode_in_the_env_file_is_named(name, value, is_risky):
-    (warning,) = describe_env_file({name: value}, [name])
+    (warning,) = warn_about_env_file({name: value}, [name])
     assert (f"by {name} it runs in development mode" in warning) == is_risky
 
 

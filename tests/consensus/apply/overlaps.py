@@ -152,7 +152,7 @@ def advance_restore(site, status):
 
 def fetch(site, source="archive"):
     send(site, make_restore(source))
-    key, name = get_restore(site).id, site.name_copy()
+    key, name = get_restore(site).id, site.choose_copy_name()
     send(site, c.BeginFetch(key, "data", 1, name), c.ReportFetch(key, "data", name, is_fetched=True))
 
 

@@ -11,7 +11,7 @@ from consensus import commands as c
 from consensus.model.address import FloatingAddress, parse_address
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventPosition
-from consensus.queries.network.addresses import list_candidates
+from consensus.queries.network.addresses import list_candidate_nodes
 from consensus.queries.network.node_addresses import is_node_address
 from tests.consensus.making import Feed
 
@@ -75,7 +75,7 @@ def test_router_ids_differ_until_there_are_none_left(feed):
 
 def test_candidates_have_all_labels_of_the_selector(feed):
     def count(**selector):
-        return len(list_candidates(feed.state, FloatingAddress(address="192.0.2.1", node_selector=selector)))
+        return len(list_candidate_nodes(feed.state, FloatingAddress(address="192.0.2.1", node_selector=selector)))
 
     assert (count(), count(edge="yes"), count(edge="yes", zone="a")) == (2, 2, 0)
 

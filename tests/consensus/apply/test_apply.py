@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from consensus import commands as c
-from consensus.apply.slots import desired_tasks_by_slot, free_slots, surplus, usefulness
+from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot, rank_task_usefulness, surplus
 from consensus.log.features import BOUND_CREDENTIALS, LEVEL
 from consensus.model.alert import Alert, Severity
 from consensus.model.app_spec import AppSpec, Port
@@ -178,8 +178,8 @@ class TestApps:
 
 class TestSlots:
     def test_free_slots_are_the_lowest(self) -> None:
-        assert free_slots({1, 3, 4}, 3) == [2, 5, 6]
-        assert free_slots((), 0) == []
+        assert choose_free_slots({1, 3, 4}, 3) == [2, 5, 6]
+        assert choose_free_slots((), 0) == []
 
     @pytest.mark.parametrize("seed", range(10))
     def test_surplus_equals_removing_the_least_useful_slot_repeatedly(self, seed: int) -> None:
@@ -204,9 +204,11 @@ class TestSlots:
         for replicas in range(len(slots) + 2):
             rest, expected = dict(slots), list[Task]()
             while len(rest) > replicas:
-                best = {slot: max(ts, key=lambda task: usefulness(state, task)) for slot, ts in rest.items()}
+                best = {slot: max(ts, key=lambda task: rank_task_usefulness(state, task)) for slot, ts in rest.items()}
                 tasks_by_node = Counter(task.node_id for task in best.values())
-                worst = min(rest, key=lambda s: (usefulness(state, best[s]), -tasks_by_node[best[s].node_id], -s))
+                worst = min(
+                    rest, key=lambda s: (rank_task_usefulness(state, best[s]), -tasks_by_node[best[s].node_id], -s)
+                )
                 expected += rest.pop(worst)
             assert surplus(state, slots, replicas) == expected
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.dependency import Dependency
-from consensus.queries.apps.dependencies import must_complete
+from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
 from tests.consensus.making import Feed, facts, spec
@@ -32,5 +32,5 @@ def test_only_the_dependents_of_an_app_decide_whether_it_must_complete():
         assert state.specs_by_awaited_app == rebuild_indexes(state).specs_by_awaited_app
         # A scan of all apps would fail at the row of `other`.
         unread = replace(state, apps=state.apps.set("other", None))
-        assert must_complete(unread, state.apps["migrate"]) is expected
+        assert is_completion_awaited(unread, state.apps["migrate"]) is expected
     assert feed.state.specs_by_awaited_app == Map()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.apply.cluster_image import used_digests
+from consensus.apply.cluster_image import list_used_digests
 from consensus.commands import (
     AdvanceDeployment,
     CreateDeployment,
@@ -25,7 +25,7 @@ from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import Simple
-from consensus.queries.namespaces import check_scope
+from consensus.queries.namespaces import check_permission_scope
 from tests.consensus.making import Feed
 
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
@@ -61,7 +61,7 @@ def _digest(number: int) -> str:
 
 def _used(feed: Feed) -> list[int]:
     """The numbers of the digests that nobody may forget."""
-    return sorted(int(digest.removeprefix("sha256:")) for _, digest in used_digests(feed.state, {"default"}))
+    return sorted(int(digest.removeprefix("sha256:")) for _, digest in list_used_digests(feed.state, {"default"}))
 
 
 def test_deployments_keep_their_images_until_they_are_over() -> None:
@@ -77,7 +77,7 @@ def test_deployments_keep_their_images_until_they_are_over() -> None:
     for change in changes:
         feed.accepted(CreateDeployment(app="web", change=change, strategy=Simple(hooks=hooks)))
     assert _used(feed) == [0, 1, 2, 3, 4]
-    assert not used_digests(feed.state, {"shop"})
+    assert not list_used_digests(feed.state, {"shop"})
     feed.accepted(PushImage(namespace="default", image="migrate", version=_version(_digest(1))))
     feed.accepted(RemoveImageName(namespace="default", image="migrate"))
     forget = ForgetImages(digests={"default/migrate:latest": [_digest(1)]})
@@ -142,6 +142,6 @@ def test_new_holders_replace_the_old_ones() -> None:
 def test_permissions_are_those_of_the_namespace() -> None:
     reach = Reach("apps:create", ("shop",))
     pushes = {name: PushImage(namespace=name, image="web", version=_version(ONE)) for name in ("shop", "default")}
-    assert check_scope(Feed().state, pushes["shop"], reach) is None
-    assert check_scope(Feed().state, pushes["default"], reach) is not None
-    assert check_scope(Feed().state, RemoveImageName(namespace="default", image="web"), reach) is not None
+    assert check_permission_scope(Feed().state, pushes["shop"], reach) is None
+    assert check_permission_scope(Feed().state, pushes["default"], reach) is not None
+    assert check_permission_scope(Feed().state, RemoveImageName(namespace="default", image="web"), reach) is not None

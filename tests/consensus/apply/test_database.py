@@ -6,14 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply.database import confirm_stream, open_stream
+from consensus.apply.database import confirm_wal_stream, open_stream
 from consensus.apply.draft import Draft
 from consensus.commands.volume_group import GroupPlan
 from consensus.log.entry import CommandId
 from consensus.log.features import ANNOUNCED_SERVERS, LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.model.copy_record import CopyName, copy_id, unique_name
-from consensus.model.database import Database, DataFacts, ServerImage, guess_major
+from consensus.model.copy_record import CopyName, copy_id, make_unique_engine_name
+from consensus.model.database import Database, DataFacts, ServerImage, guess_postgres_major
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
 from consensus.model.mounts import VolumeMount
@@ -23,12 +23,12 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.apps.followed_apps import awaits_restart
-from consensus.queries.backups.undo import find_undo
+from consensus.queries.backups.undo import find_undo_copy
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import (
-    find_present_data,
-    find_stream,
+    find_current_data_facts,
     find_synchronous_node,
+    find_wal_stream,
     must_announce_start,
 )
 from consensus.queries.volumes.volume_groups import find_group
@@ -111,13 +111,15 @@ class Site(Feed):
     def make_failover(self, to):
         failover = self.group.failover
         promotion = Promotion(former="n1", node_id=to, data_at_s=1.0, lag_s=1.0, most_lost_s=11.0)
-        return c.FinishFailover(self.group.id, failover.id, failover.ordered, {"data": self.name_copy(to)}, promotion)
+        return c.FinishFailover(
+            self.group.id, failover.id, failover.ordered, {"data": self.choose_copy_name(to)}, promotion
+        )
 
-    def name_copy(self, node_id="n1"):
-        return unique_name("c1", node_id, "data", str(self.number), pooled=True)
+    def choose_copy_name(self, node_id="n1"):
+        return make_unique_engine_name("c1", node_id, "data", str(self.number), pooled=True)
 
     def make_restore(self, **changes):
-        names = {"app": "db", "volume": "data", "node_id": "n1", "engine_name": self.name_copy()}
+        names = {"app": "db", "volume": "data", "node_id": "n1", "engine_name": self.choose_copy_name()}
         return c.RestoreDatabase(**names | changes, cause="the restore")
 
     def begin_upgrade(self, major=18, *, is_trial=False):
@@ -130,7 +132,7 @@ class Site(Feed):
             upgrade=self.row.upgrade.id,
             node_id="n1",
             source=self.live.engine_name,
-            engine_name=self.name_copy(),
+            engine_name=self.choose_copy_name(),
             mount_path=mount_path,
             directory=f"{major}/docker",
             major=major,
@@ -191,7 +193,7 @@ def site():
     ],
 )
 def test_the_major_version_is_guessed_only_from_tags_that_name_it(image, major):
-    assert guess_major(image) == major
+    assert guess_postgres_major(image) == major
 
 
 # -- policies
@@ -255,7 +257,7 @@ def test_a_writer_that_counts_as_lost_cannot_go_on_alone(site):
 def test_a_stream_ends_with_its_mirror(site):
     site.confirm()
     site.arrange("n3")
-    assert find_stream(site.state, site.row) is None
+    assert find_wal_stream(site.state, site.row) is None
 
 
 def test_only_the_confirming_mirror_takes_over_by_itself(site):
@@ -264,7 +266,7 @@ def test_only_the_confirming_mirror_takes_over_by_itself(site):
     assert "only node n3" in site.refused(site.make_failover("n2"))
     site.accepted(site.make_failover("n3"))
     assert (site.group.writer, site.confirmer) == ("n3", "")
-    assert find_present_data(site.state, site.row) is not None
+    assert find_current_data_facts(site.state, site.row) is not None
 
 
 @pytest.mark.parametrize("node_id", ["", "n2"])
@@ -275,7 +277,7 @@ def test_without_a_confirmed_stream_only_a_person_promotes(site, node_id):
     assert "no replica is known" in site.refused(site.make_failover("n2"))
     site.accepted(c.PromoteCopy("data"))
     site.accepted(site.make_failover("n2"))
-    assert find_present_data(site.state, site.row) is None
+    assert find_current_data_facts(site.state, site.row) is None
 
 
 @pytest.mark.parametrize(
@@ -363,10 +365,10 @@ def test_other_options_are_deployed(site):
 def test_a_confirmation_resolves_the_alert(site):
     kind = AlertKind.COMMITS_UNCONFIRMED
     about = {"resource": "app/db", "message": "m", "created_at_s": 1.0, "kind": kind, "subject": "db"}
-    site.accepted(c.RaiseAlert(Alert(id=kind.id_of("db"), severity=Severity.WARNING, **about)))
-    assert kind.id_of("db") in site.state.alerts
+    site.accepted(c.RaiseAlert(Alert(id=kind.get_lifecycle_id("db"), severity=Severity.WARNING, **about)))
+    assert kind.get_lifecycle_id("db") in site.state.alerts
     site.confirm()
-    assert kind.id_of("db") not in site.state.alerts
+    assert kind.get_lifecycle_id("db") not in site.state.alerts
 
 
 # -- restores
@@ -437,7 +439,7 @@ def test_an_upgrade_switches_data_image_and_mount_at_once(site):
     assert "data was replaced" in site.refused(replace(site.make_finish(), source="another"))
     site.accepted(site.make_finish())
     assert (site.row.upgrade.stage, site.runs, site.confirmer) == ("completed", ("postgres:18", NEW_PATH, 1), "")
-    assert find_present_data(site.state, site.row).major == 18
+    assert find_current_data_facts(site.state, site.row).major == 18
 
 
 def test_a_stopped_app_stays_stopped_after_its_upgrade(site):
@@ -501,7 +503,7 @@ def test_a_failed_start_brings_the_old_data_and_image_back(site):
     )
     assert site.row.upgrade.message == "It did not start. Rolled back to version 15 and its data"
     assert copy_id(converted) in site.state.kept_copies
-    assert find_undo(site.state, site.state.volumes["data"]) is None
+    assert find_undo_copy(site.state, site.state.volumes["data"]) is None
 
 
 def test_a_start_on_a_lost_node_can_be_cancelled(site):
@@ -616,4 +618,6 @@ def test_a_replica_without_the_line_ends_the_stream_although_the_app_still_has_i
     assert draft.state.apps["db"].spec.database
     assert draft.state.databases["db"].stream is None
     open_stream(draft, c.OpenWalStream("db", "n1", "n2"))
-    assert isinstance(confirm_stream(draft, c.ConfirmWalStream("db", draft.state.databases["db"].stream.id)), Refusal)
+    assert isinstance(
+        confirm_wal_stream(draft, c.ConfirmWalStream("db", draft.state.databases["db"].stream.id)), Refusal
+    )

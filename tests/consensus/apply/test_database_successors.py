@@ -5,7 +5,7 @@ import pytest
 from consensus import commands as c
 from consensus.model.database import ServerImage
 from consensus.model.node import ConditionKind, NodeCondition
-from consensus.queries.nodes.resumption import find_interrupted_node
+from consensus.queries.nodes.resumption import find_node_to_resume_on
 from tests.consensus.apply.test_database import NEW_PATH, OLD_PATH, make_site
 
 UPGRADE = c.BeginMajorUpgrade("db", ServerImage(image="postgres:18"))
@@ -46,7 +46,7 @@ def test_a_closed_node_refuses_an_upgrade_and_a_restore(site, reason, how):
 @pytest.mark.parametrize("how", CLOSURES.values())
 def test_a_restore_needs_the_node_of_the_restored_data(site, how):
     close(site, how, "n2")
-    assert "node n2" in site.refused(site.make_restore(node_id="n2", engine_name=site.name_copy("n2")))
+    assert "node n2" in site.refused(site.make_restore(node_id="n2", engine_name=site.choose_copy_name("n2")))
     site.accepted(site.make_restore())
 
 
@@ -87,4 +87,4 @@ def test_an_upgrade_that_began_before_the_maintenance_starts_its_database_there(
     close(site, how)
     site.accepted(passed, site.make_finish())
     [successor] = list_wanted(site)
-    assert (site.runs, find_interrupted_node(site.state, successor)) == (("postgres:18", NEW_PATH, 1), "n1")
+    assert (site.runs, find_node_to_resume_on(site.state, successor)) == (("postgres:18", NEW_PATH, 1), "n1")

@@ -8,7 +8,7 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.copy_record import unique_name
+from consensus.model.copy_record import make_unique_engine_name
 from consensus.model.deployment import Change, Move
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -20,7 +20,7 @@ from consensus.outcomes import Refusal
 from consensus.queries.backups import deploy_points
 from consensus.queries.backups.restore_progress import SYSTEM
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
-from hivemind.orchestrator.stacks.stack_deploys import abandon
+from hivemind.orchestrator.stacks.stack_deploys import roll_back_or_fail
 from tests.consensus.apply.test_update_snapshot import Site
 from tests.consensus.making import spec
 
@@ -63,8 +63,8 @@ class Stack(Site):
         """Return the commands by which the node would record the snapshots."""
         self.accepted(c.RequestDeployPoint(task_id))
         return [
-            c.RecordUpdateSnapshot(name, due.name, "n1", unique_name("c", "n1", due.name, "", pooled=True))
-            for name, due in deploy_points.list_due(self.state, self.row).items()
+            c.RecordUpdateSnapshot(name, due.name, "n1", make_unique_engine_name("c", "n1", due.name, "", pooled=True))
+            for name, due in deploy_points.list_due_snapshots(self.state, self.row).items()
         ]
 
     def waits(self, task_id):
@@ -101,7 +101,7 @@ def test_new_containers_wait_for_one_snapshot_of_each_volume_of_the_stack():
     stack = Stack()
     before = stack.state.apps["web"].spec
     task_id = begin_deploy(stack, "new")
-    assert not deploy_points.list_pending_deploys(stack.state), "writes during the pull would be lost"
+    assert not deploy_points.list_deploys_awaiting_snapshots(stack.state), "writes during the pull would be lost"
     assert not stack.waits(stack.tasks("sql")[0].id)
     records = stack.request(task_id)
     assert stack.request(task_id) == records
@@ -112,7 +112,7 @@ def test_new_containers_wait_for_one_snapshot_of_each_volume_of_the_stack():
     assert {name: len(row.snapshots) for name, row in stack.state.update_snapshots.items()} == {"files": 1, "rows": 1}
     assert stack.find_point().objects.apps["web"] == before
     stack.advance(Status.ROLLING_BACK)
-    assert "`hivemind stack rollback default --with-data`" in abandon(stack.state, stack.row, "down").message
+    assert "`hivemind stack rollback default --with-data`" in roll_back_or_fail(stack.state, stack.row, "down").message
 
 
 def test_scaling_takes_no_point():
@@ -130,7 +130,7 @@ def test_a_late_snapshot_is_refused_because_it_may_follow_the_migration(end):
     else:
         stack.accepted(*([c.CloseDeployPoint(stack.row.id)] if end == "timeout" else map(c.DeleteApp, ("web", "sql"))))
     assert isinstance(stack(rows), Refusal)
-    assert not deploy_points.list_pending_deploys(stack.state)
+    assert not deploy_points.list_deploys_awaiting_snapshots(stack.state)
 
 
 def test_a_node_that_is_down_does_not_block_the_deploy():

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
@@ -94,6 +94,6 @@ def test_a_secret_with_logins_exists_and_stays() -> None:
     feed.accepted(app("web", namespace="red", basic_auth="staff"))
     stored = feed.state.apps["red/web"].spec
     assert stored.routes[0].basic_auth == "red/staff"
-    assert as_written(feed.state, stored).routes[0].basic_auth == "staff"
+    assert to_user_facing_spec(feed.state, stored).routes[0].basic_auth == "staff"
     assert message(feed(c.DeleteSecret("red/staff"))) == "secret 'red/staff' is used by red/web"
     feed.accepted(c.DeleteSecret("staff"))

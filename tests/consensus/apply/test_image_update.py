@@ -13,7 +13,7 @@ from consensus.model.image_update import ImageUpdates, NewImage
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
-from consensus.queries.apps.image_updates import list_watched
+from consensus.queries.apps.image_updates import list_polled_images
 from consensus.store.state import State
 from tests.consensus.making import CLUSTER, Feed, spec
 
@@ -81,6 +81,6 @@ def test_the_row_goes_with_its_app():
     ],
 )
 def test_who_may_push_to_the_cluster_gains_no_access_to_nodes(fields, is_watched, monkeypatch):
-    assert list_watched(State(cluster=CLUSTER), replace(WEB, **fields)) == [("busybox", OLD)]
+    assert list_polled_images(State(cluster=CLUSTER), replace(WEB, **fields)) == [("busybox", OLD)]
     monkeypatch.setattr(State, "find_held_image", lambda *_: ImageFound(NEW, []))
-    assert bool(list_watched(State(cluster=CLUSTER), replace(WEB, **fields))) == is_watched
+    assert bool(list_polled_images(State(cluster=CLUSTER), replace(WEB, **fields))) == is_watched

@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 import pytest
 
-from api.views.job import run_item
+from api.views.job import make_run_item
 from consensus import commands as c
 from consensus.model.job import JobSpec
 from consensus.model.run import JobRunStatus, Run
@@ -138,7 +138,7 @@ def test_a_run_starts_only_after_the_previous_runs_containers_have_ended(policy:
     assert (outcome.task_ids, list(feed.state.tasks)) == ([], [task_id])
     run = feed.state.runs[outcome.run_id]
     assert run.message == "waits until the containers of the run before have ended"
-    assert (run_item(feed.state, run).active, run.ends_by_s) == (0, float("inf"))
+    assert (make_run_item(feed.state, run).active, run.timeout_at_s) == (0, float("inf"))
     # A premature command, such as one from a previous leader, does not start the run.
     feed.accepted(c.AttemptRun(run.id, [1]))
     assert list(feed.state.tasks) == [task_id]
@@ -146,7 +146,7 @@ def test_a_run_starts_only_after_the_previous_runs_containers_have_ended(policy:
     feed.accepted(c.AttemptRun(run.id, [1]))
     run = feed.state.runs[run.id]
     (second,) = feed.state.list_run_tasks(run)
-    assert (run.message, run.ends_by_s) == ("", second.created_at_s + 30)
+    assert (run.message, run.timeout_at_s) == ("", second.created_at_s + 30)
 
 
 def test_runs_missed_while_suspended_are_not_started_later() -> None:

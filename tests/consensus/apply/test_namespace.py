@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.entry import CommandId, Entry, encode
-from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE, compute_level
+from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE, compute_required_level
 from consensus.model.deployment import Change
 from consensus.model.namespace import Reach
 from consensus.model.origin import Origin
@@ -86,8 +86,8 @@ def test_cloning_a_volume_needs_a_permission_for_its_namespace(feed: Feed) -> No
 
 
 def test_commands_that_older_nodes_would_apply_differently_need_a_higher_feature_level() -> None:
-    assert compute_level(c.DeployApp(spec("web"))) == 1
-    assert compute_level(c.DeployApp(replace(spec("web"), namespace="a"))) == 2
+    assert compute_required_level(c.DeployApp(spec("web"))) == 1
+    assert compute_required_level(c.DeployApp(replace(spec("web"), namespace="a"))) == 2
     origin = Origin(user_id="u", address="10.0.0.1", action="x")
-    assert compute_level(c.ScaleApp("web", 1), origin) == 1
-    assert compute_level(c.ScaleApp("web", 1), replace(origin, reach=(IN_A,))) == 2
+    assert compute_required_level(c.ScaleApp("web", 1), origin) == 1
+    assert compute_required_level(c.ScaleApp("web", 1), replace(origin, reach=(IN_A,))) == 2

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.log.entry import CommandId, Entry, encode
-from consensus.log.features import LEVEL, compute_level
+from consensus.log.features import LEVEL, compute_required_level
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.dependency import Dependency
@@ -72,8 +72,8 @@ def test_rows_stored_before_the_upgrade_keep_their_keys_and_references() -> None
 
 
 def test_names_with_a_namespace_need_the_newest_feature_level() -> None:
-    assert compute_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="dev/db")]))) == 3
-    assert compute_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="db")]))) == 2
+    assert compute_required_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="dev/db")]))) == 3
+    assert compute_required_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="db")]))) == 2
 
 
 def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
@@ -94,9 +94,14 @@ def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
     assert [one.app for one in stored.depends_on] == ["shop/cache", "dev/queue", "db", "shop/new"]
     assert stored.service_affinity == "app in (shop/cache, dev/queue), tier!=app, service != db"
     assert [port.service for port in stored.ports] == [None, "shop/admin"]
-    assert as_written(feed.state, stored) == given
+    assert to_user_facing_spec(feed.state, stored) == given
     feed.accepted(c.DeployApp(app("db", "shop")))
-    assert [one.app for one in as_written(feed.state, stored).depends_on] == ["cache", "dev/queue", "default/db", "new"]
+    assert [one.app for one in to_user_facing_spec(feed.state, stored).depends_on] == [
+        "cache",
+        "dev/queue",
+        "default/db",
+        "new",
+    ]
 
 
 def test_an_update_keeps_the_key_and_the_references_of_an_app() -> None:

@@ -21,8 +21,8 @@ from consensus.queries.stacks.operations import RULES
 from consensus.queries.stacks.waits import list_waiters
 from hivemind.orchestrator.apps import rolling
 from hivemind.orchestrator.scheduled import runs
-from hivemind.orchestrator.scheduled.backups import BackupWatch
-from hivemind.orchestrator.stacks.waits import LONG_WAIT_S, WaitWatch
+from hivemind.orchestrator.scheduled.backups import BackupPlanner
+from hivemind.orchestrator.stacks.waits import LONG_WAIT_S, QueuedOperationWatch
 from scripts import conflict_table
 from tests.consensus.apply import overlaps
 from tests.consensus.apply.overlaps import ATTEMPTS, REFUSED, RUNS, STACK, STAGES, WAITS, Blocked, make_cluster
@@ -144,7 +144,7 @@ def test_no_command_switches_a_volume_out_of_turn(stage):
 
 
 def test_waiting_operations_name_the_migration_and_start_after_it():
-    site, watch = make_cluster(), WaitWatch()
+    site, watch = make_cluster(), QueuedOperationWatch()
     overlaps.check_upgrade(site)
     overlaps.run_migration(site)
     overlaps.begin_move(site)
@@ -158,7 +158,7 @@ def test_waiting_operations_name_the_migration_and_start_after_it():
     assert raised.alert.kind is AlertKind.OPERATION_WAITS
     assert f"the upgrade of database db is waiting for {awaited}" in raised.alert.message
     site.accepted(raised)
-    assert WaitWatch().plan(site.state, 20.0 + LONG_WAIT_S) == [], "a new leader keeps the alert"
+    assert QueuedOperationWatch().plan(site.state, 20.0 + LONG_WAIT_S) == [], "a new leader keeps the alert"
 
     site.accepted(c.StopApp("migrate"), c.CancelHandover("data", site.group.handover.since_s, ""))
     site.accepted(c.RemoveTasks([task.id for task in site.tasks("migrate")]))
@@ -176,10 +176,10 @@ def test_an_upgrade_during_a_restore_checks_the_restored_data():
     row = overlaps.get_restore(site)
     site.accepted(c.Batch([c.BeginSwap(row.id, row.version), c.FinishSwap(row.id)]))
     site.accepted(overlaps.advance_restore(site, RestoreStatus.SUCCEEDED))
-    assert WaitWatch().plan(site.state, 0.0) == []
+    assert QueuedOperationWatch().plan(site.state, 0.0) == []
     site.accepted(c.ReportCopies("n1", present=(overlaps.CopyName("data", site.live.engine_name),)))
     overlaps.start_database(site)
-    site.accepted(*WaitWatch().plan(site.state, 0.0))
+    site.accepted(*QueuedOperationWatch().plan(site.state, 0.0))
     assert (site.row.upgrade.stage, site.row.upgrade.waits) == ("checking", "")
 
 
@@ -189,11 +189,11 @@ def test_requests_take_turns_and_end_with_their_daemon():
     assert results == [RUNS, WAITS, WAITS]
     first, second, third = sorted(site.state.operations.values(), key=lambda row: row.since_s)
     site.accepted(c.EndOperation(first.id))
-    site.accepted(*WaitWatch().plan(site.state, 0.0))
+    site.accepted(*QueuedOperationWatch().plan(site.state, 0.0))
     assert [site.state.operations[row.id].is_waiting for row in (second, third)] == [False, True]
     site.accepted(c.StartNode("n2", boot_id="n2-2", facts=site.state.nodes["n2"].facts))
     assert list_activities(site) == set()
-    site.accepted(*WaitWatch().plan(site.state, 0.0))
+    site.accepted(*QueuedOperationWatch().plan(site.state, 0.0))
     assert not site.state.operations
 
 
@@ -202,13 +202,13 @@ def test_a_requested_backup_follows_the_load_even_if_its_schedule_is_suspended()
     site.accepted(c.UpdateBackupSchedule(replace(site.state.backup_schedules["nightly"].spec, suspended=True)))
     overlaps.load_dump(site)
     assert site.accepted(c.TriggerBackup("nightly")).number == 1
-    assert BackupWatch().plan(site.state, 2000.0) == []
+    assert BackupPlanner().plan(site.state, 2000.0) == []
     before_first_backup_s = site.state.backup_policy.created_at_s - 1
     assert [each.title for each in list_waiters(site.state, STACK, before_first_backup_s)] == [
         "the backup of volume data"
     ]
     site.accepted(c.EndDumpLoad("data", "n1", site.live.engine_name, True))
-    site.accepted(*BackupWatch().plan(site.state, 2000.0))
+    site.accepted(*BackupPlanner().plan(site.state, 2000.0))
     assert site.state.backup_schedules["nightly"].running.number == 1
 
 

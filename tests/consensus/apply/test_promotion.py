@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from consensus.model.deployment import DeploymentStatus, Move, shares
+from consensus.model.deployment import DeploymentStatus, Move, compute_replica_shares
 from consensus.model.hook import Hook, Hooks
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate, Variant
 from consensus.outcomes import Refusal
@@ -24,7 +24,7 @@ def test_a_winner_can_be_promoted_before_the_ab_test_has_started(variant: str) -
     feed.accepted(c.PromoteDeployment(deployment_id, variant))
     deployment = of(feed, deployment_id)
     assert (deployment.step, deployment.image) == (2, variant)
-    assert [share.replicas for share in shares(feed.state.apps["web"], deployment)] == [4]
+    assert [share.replicas for share in compute_replica_shares(feed.state.apps["web"], deployment)] == [4]
     move(feed, deployment_id, Move.PROMOTE)
     assert feed.state.apps["web"].spec.image == variant
 

@@ -17,7 +17,7 @@ def run_tests(*results):
     for result in results:
         site.accepted(c.BeginRestoreTest("default"))
         site.accepted(c.EndRestoreTest("default", site.state.stack_backups["default"].tests.namespace, result))
-        alert = site.state.alerts.get(AlertKind.RESTORE_TEST_FAILED.id_of("default"))
+        alert = site.state.alerts.get(AlertKind.RESTORE_TEST_FAILED.get_lifecycle_id("default"))
         messages.append("" if alert is None else alert.message)
     return messages
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.model.deployment import Move, shares
+from consensus.model.deployment import Move, compute_replica_shares
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Refusal
 from tests.consensus.apply.test_deployment import begin, feed_with, move, of
@@ -19,7 +19,7 @@ def _variants(*percentages: int) -> ABTesting:
 
 
 def _shares(feed: Feed, deployment_id: str) -> list[int]:
-    return [share.replicas for share in shares(feed.state.apps["web"], of(feed, deployment_id))]
+    return [share.replicas for share in compute_replica_shares(feed.state.apps["web"], of(feed, deployment_id))]
 
 
 @pytest.mark.parametrize(

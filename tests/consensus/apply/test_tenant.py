@@ -24,7 +24,7 @@ from consensus.model.tenant import Defaults, Quotas, Tenant, describe_exceeded_q
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
-from consensus.store.tenancy import use_by_namespace, use_of_tenant
+from consensus.store.tenancy import compute_tenant_usage, use_by_namespace
 from tests.consensus.making import ADMIN, Feed, facts, spec
 from tests.consensus.random_commands import random_command
 
@@ -116,7 +116,7 @@ def test_containers_and_volumes_without_numbers_get_the_defaults() -> None:
     feed = cluster(defaults=Defaults(cpu=0.25, memory="1G", memory_limit="2G", volume_size="5G"))
     feed(shop("web", 2, memory="3G"))
     feed(c.CreateVolume(Volume(name="data", namespace="shop", created_at_s=1.0)))
-    use = use_of_tenant(feed.state, feed.state.tenants["red"])
+    use = compute_tenant_usage(feed.state, feed.state.tenants["red"])
     assert (use.cpu_millis, use.memory_bytes, use.storage_bytes) == (500, 6 << 30, 5 << 30)
     resources = feed.state.resolve_spec(feed.state.list_app_tasks("shop/web")[0]).resources
     assert (resources.cpu, resources.memory, resources.memory_limit) == (0.25, "3G", None)
@@ -191,7 +191,7 @@ def test_no_accepted_growth_exceeds_a_quota(seed: int, steps: int) -> None:
         for known in feed.state.tenants.values():
             old = before.tenants.get(known.id)
             if old is not None and old.namespaces == known.namespaces:
-                used, uses = use_of_tenant(before, known), use_of_tenant(feed.state, known)
+                used, uses = compute_tenant_usage(before, known), compute_tenant_usage(feed.state, known)
                 assert not describe_exceeded_quotas(used, uses, known.resource_quotas)
 
 

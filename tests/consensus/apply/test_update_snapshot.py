@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.backup import BackupSpec, DirectoryTarget
-from consensus.model.copy_record import CopyName, unique_name
+from consensus.model.copy_record import CopyName, make_unique_engine_name
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, Move
 from consensus.model.hook import Hook, Hooks
@@ -61,7 +61,7 @@ class Site(Feed):
         revision = revision or self.state.apps[app].revision
         for due in list_update_snapshots(self.state, "data"):
             if due.app == app and revision in due.due_for:
-                engine_name = unique_name("c", "n1", due.name, "", pooled=True)
+                engine_name = make_unique_engine_name("c", "n1", due.name, "", pooled=True)
                 self.accepted(c.RecordUpdateSnapshot("data", due.name, "n1", engine_name))
                 return due.name
         return None
@@ -73,7 +73,7 @@ class Site(Feed):
 
     def take_by_hand(self, name):
         row = Volume(name=name, created_at_s=1.0, node_id="n1", cloned_from="data", snapshot=True)
-        self.accepted(c.CreateVolume(row, unique_name("c", "n1", name, "", pooled=True)))
+        self.accepted(c.CreateVolume(row, make_unique_engine_name("c", "n1", name, "", pooled=True)))
 
     def mount(self, name, replicas=1):
         self.accepted(c.DeployApp(spec(f"reader-{self.number}", replicas, volumes=[VolumeMount(name, "/old")])))
@@ -110,7 +110,7 @@ def begin_migration(site, app, change):
     """Return the task of the `pre` hook of a new deployment."""
     strategy = RollingUpdate(hooks=Hooks(pre=Hook(command="migrate")))
     key = site.accepted(c.CreateDeployment(app=app, change=change, strategy=strategy, execute=True)).deployment_id
-    site.accepted(c.AttemptRun(site.state.deployments[key].run_of_hook("pre"), [1]))
+    site.accepted(c.AttemptRun(site.state.deployments[key].find_hook_run_id("pre"), [1]))
     return next(task for task in site.state.tasks.values() if task.app == key)
 
 

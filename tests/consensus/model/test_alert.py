@@ -25,12 +25,12 @@ def _alert(alert_id: str) -> Alert:
 
 @pytest.mark.parametrize(("alert_id", "kind", "subject"), RELEASED_IDS)
 def test_ids_of_released_versions_are_still_written_and_parsed(alert_id: str, kind: AlertKind, subject: str) -> None:
-    assert kind.id_of(subject) == alert_id
+    assert kind.get_lifecycle_id(subject) == alert_id
     assert _alert(alert_id).topic == (kind, subject)
 
 
 def test_ids_of_alerts_in_namespaces_fit_in_a_url() -> None:
-    assert AlertKind.APP_FAILING.id_of("shop/web") == "app-failing.web-IN-shop"
+    assert AlertKind.APP_FAILING.get_lifecycle_id("shop/web") == "app-failing.web-IN-shop"
 
 
 def test_alerts_without_a_known_kind() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
-from consensus.model.container_values import CAPABILITIES, capability
+from consensus.model.container_values import CAPABILITIES, normalize_capability
 from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.side_container import SideContainer
 
@@ -75,4 +75,4 @@ def test_dockers_spellings_are_valid() -> None:
         dns_search=["."],
         sysctls={"net.ipv4.conf.all.forwarding": "1", "fs.mqueue.msg_max": "9"},
     )
-    assert {capability(f"cap_{name.lower()}") for name in CAPABILITIES} == CAPABILITIES
+    assert {normalize_capability(f"cap_{name.lower()}") for name in CAPABILITIES} == CAPABILITIES

@@ -122,7 +122,7 @@ def test_the_only_tcp_port_is_the_default() -> None:
     route = HttpRoute(domain="a.example")
     given = spec(ports=[Port(53, protocol="udp"), WEB], routes=[route])
     assert not list(given.problems())
-    assert given.port_of(route) == 8080
+    assert given.find_route_port(route) == 8080
     assert list(spec(routes=[route]).problems()) == [
         ("routes[0].port", "expected a tcp port in `ports`: there is none")
     ]

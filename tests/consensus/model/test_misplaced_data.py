@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import make_spec
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced, move_back
+from consensus.model.misplaced_data import find_misplaced_directory, restore_original_path
 from consensus.model.mounts import DataMount, VolumeMount
 
 NAME = "HIVEMIND_SECRET_X"
@@ -51,10 +51,10 @@ def test_each_word_of_the_mount_path_is_found_once_its_value_changes(spec, mount
         damaged = conceal(spec, value)
         if re.search(f"{value}(_directory|dir)=", " ".join(spec.args or ())):
             continue  # The option itself would change, and the server would not start.
-        assert find_misplaced(damaged, lambda _, value=value: value.encode()) is None, value
-        found = find_misplaced(damaged, lambda _: b"other")
+        assert find_misplaced_directory(damaged, lambda _, value=value: value.encode()) is None, value
+        found = find_misplaced_directory(damaged, lambda _: b"other")
         assert found is not None, value
-        repaired = move_back(damaged, found)
+        repaired = restore_original_path(damaged, found)
         assert (repaired.env.get("PGDATA"), repaired.args) == (spec.env.get("PGDATA"), spec.args)
 
 
@@ -67,4 +67,4 @@ def test_other_added_databases_have_no_path_that_a_reference_could_move(engine):
 @pytest.mark.parametrize("directory", [f"$({NAME})", f"{MOUNT}/$({NAME})", f"/tmp/$({NAME})"])
 def test_a_directory_that_stays_in_its_volume_or_never_was_in_one_is_not_misplaced(directory):
     spec = make_server(env={"PGDATA": directory}, secrets=[DataMount(name="x", env=NAME)])
-    assert find_misplaced(spec, lambda _: b"other") is None
+    assert find_misplaced_directory(spec, lambda _: b"other") is None

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from consensus.clock_steps import Steps
+from consensus.clock_steps import ClockJumps
 from consensus.commands import SetBackupPolicy
 from consensus.model.backup import DirectoryTarget
 from consensus.model.recovery_point import (
@@ -17,7 +17,7 @@ from consensus.model.recovery_point import (
     make_point_id,
     select_point,
 )
-from hivemind.backups.retention import list_protected
+from hivemind.backups.retention import list_protected_points
 from tests.consensus.making import Feed
 
 DAY_S = 86_400
@@ -77,7 +77,7 @@ def test_a_point_with_a_wrong_date_displaces_no_other(days):
     feed = Feed()
     feed.accepted(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
     kept, wrong = retain(map(make_point, range(500))), make_point(499.01 + days)
-    steps, points = Steps().add(wrong.at_s - days * DAY_S, days * DAY_S, wrong.at_s), [wrong, *kept]
+    steps, points = ClockJumps().add(wrong.at_s - days * DAY_S, days * DAY_S, wrong.at_s), [wrong, *kept]
     expired = {each.id for each in list_expired(points, PointRetention())}
-    assert expired - list_protected(feed.state, "shop", points, wrong.at_s)
-    assert not expired - list_protected(feed.state, "shop", points, wrong.at_s, steps)
+    assert expired - list_protected_points(feed.state, "shop", points, wrong.at_s)
+    assert not expired - list_protected_points(feed.state, "shop", points, wrong.at_s, steps)

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.commands import CreateJob
-from consensus.log.features import compute_level
+from consensus.log.features import compute_required_level
 from consensus.model.job import JobSpec
 from consensus.model.schedule import convert_kubernetes_steps, last_due_s, next_due_s, schedule_problems
 
@@ -102,7 +102,7 @@ def test_the_forms_of_kubernetes(schedule: str, first: str, second: str) -> None
     plain, added = (
         CreateJob(JobSpec(name="a", image="a", schedule=each)) for each in ("5/15 * * JAN mon-fri", schedule)
     )
-    assert compute_level(plain) < compute_level(added) == 5
+    assert compute_required_level(plain) < compute_required_level(added) == 5
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from consensus.model.legacy_messages import read_wait
+from consensus.model.legacy_messages import parse_wait_reason
 from consensus.model.task import Task, TaskStatus
-from consensus.model.wait import AwaitedApp, AwaitsApps, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.model.wait import AwaitedApp, AwaitsApps, AwaitsRoom, AwaitsWriter, Wait, format_wait_reason
 
 RELEASED_MESSAGES: list[tuple[Wait, str]] = [
     (
@@ -26,7 +26,7 @@ NO_ROOM = "no node has 2 free cores"
 
 @pytest.mark.parametrize(("wait", "message"), RELEASED_MESSAGES)
 def test_messages_equal_those_of_released_versions(wait: Wait, message: str) -> None:
-    assert sentence(wait) == message
+    assert format_wait_reason(wait) == message
 
 
 @pytest.mark.parametrize(("wait", "message"), RELEASED_MESSAGES)
@@ -39,7 +39,7 @@ def test_a_waiting_task_does_not_lack_a_place(wait: Wait, message: str) -> None:
 
 
 def test_other_messages_mean_that_no_node_has_a_place_for_the_task() -> None:
-    assert read_wait(NO_ROOM) is None
+    assert parse_wait_reason(NO_ROOM) is None
     assert replace(PENDING, placement_message=NO_ROOM).is_unschedulable
     assert not PENDING.is_unschedulable
     assert not replace(PENDING, placement_message=NO_ROOM, node_id="n1").is_unschedulable

@@ -16,7 +16,7 @@ from consensus.raft import Leadership, LinkReceiver, RaftConfig, RaftNode
 from consensus.raft.core import Core
 from consensus.raft.durability import Durability
 from consensus.raft.storage import create_storage, has_identity, open_storage
-from consensus.raft.transport import transport_over
+from consensus.raft.transport import make_transport_factory
 
 
 class Network:
@@ -225,7 +225,7 @@ class Cluster:
         node = self.members[name].node
         with trio.fail_after(within_s):
             while not is_met(seen := node.leadership):
-                await node.wait_leadership(seen)
+                await node.wait_leadership_change(seen)
 
     async def settle(self) -> None:
         """Wait until all members applied what the leader committed."""
@@ -295,7 +295,7 @@ class Bench:
             fsm=self.fsm,
             snapshots=self.storage.snapshots,
             durability=self.durability,
-            transport=transport_over(self.links),
+            transport=make_transport_factory(self.links),
             rng=random.Random(node_id),
             clock=lambda: self.now_s,
             applied_index=self.storage.applied_index,

@@ -16,7 +16,7 @@ import trio
 from consensus.raft import RaftConfig, RaftNode, StorageDamaged, StorageMisused
 from consensus.raft.journal_segments import create_segments, open_segments
 from consensus.raft.record import Entry
-from consensus.raft.segment import segment_numbers, segment_path
+from consensus.raft.segment import list_segment_numbers, segment_path
 from consensus.raft.votes import load_votes
 from tests.support.damages import DAMAGES, PAGE, REPAIRABLE
 
@@ -44,7 +44,7 @@ async def _snapshot_made(folder: Path, segments: int | None = None) -> None:
     """Wait for a snapshot, and then until `segments` are left, because covered ones are removed a little later."""
     with trio.fail_after(30):
         while (  # noqa: ASYNC110 - files cannot set an event
-            not (folder / "snapshot").exists() or segments not in (None, len(segment_numbers(folder / "log")))
+            not (folder / "snapshot").exists() or segments not in (None, len(list_segment_numbers(folder / "log")))
         ):
             await trio.sleep(0.01)
 

@@ -17,7 +17,7 @@ from consensus.raft.errors import StorageDamaged
 from consensus.raft.journal_mark import NAME as MARK
 from consensus.raft.journal_segments import create_segments, open_segments
 from consensus.raft.record import Entry
-from consensus.raft.segment import HEADER_BYTES, segment_numbers, segment_path
+from consensus.raft.segment import HEADER_BYTES, list_segment_numbers, segment_path
 
 FIRST = Entry(b"\1", 1, 0)
 RECORD_BYTES = 36
@@ -64,7 +64,7 @@ def edit(path, change):
 def whole(tmp_path_factory):
     """A log of several segments."""
     folder = fresh(tmp_path_factory.mktemp("whole"), 30)
-    assert len(segment_numbers(folder)) > 5
+    assert len(list_segment_numbers(folder)) > 5
     return folder
 
 
@@ -135,7 +135,7 @@ def test_any_damage_to_any_segment_is_refused_or_costs_nothing(no_syncs, whole, 
     folder = tmp_path_factory.mktemp("journal") / "log"
     shutil.copytree(whole, folder)
     entries = read(folder)
-    numbers = segment_numbers(folder)
+    numbers = list_segment_numbers(folder)
     path = segment_path(folder, numbers[number % len(numbers)])
     size = path.stat().st_size
     at = data.draw(st.integers(0, size - 1))
@@ -194,7 +194,7 @@ def test_a_torn_tail_with_a_valid_record_after_it_is_cut(tmp_path):
 def test_a_flipped_bit_in_the_middle_is_refused_without_the_mark_too(tmp_path, where, with_mark):
     folder = fresh(tmp_path, 10)
     offset = {"magic": 0, "length": 4, "checksum": 8, "index": 12, "term": 20, "payload": 40}[where]
-    last = segment_path(folder, segment_numbers(folder)[-1])
+    last = segment_path(folder, list_segment_numbers(folder)[-1])
     edit(last, lambda data: data.__setitem__(HEADER_BYTES + offset, data[HEADER_BYTES + offset] ^ 4))
     if not with_mark:
         (folder / MARK).unlink()
@@ -235,14 +235,14 @@ def test_segments_are_removed_once_no_entry_in_them_is_needed(tmp_path):
 def test_a_restarted_log_ignores_older_segments(tmp_path):
     """The process stopped before it had removed them."""
     folder = fresh(tmp_path, 30)
-    old = {number: segment_path(folder, number).read_bytes() for number in segment_numbers(folder)[:3]}
+    old = {number: segment_path(folder, number).read_bytes() for number in list_segment_numbers(folder)[:3]}
     log, _ = open_segments(folder, SEGMENT_BYTES)
     log.restart(Entry(b"\1", 100, 3))
     log.close()
     for number, content in old.items():
         segment_path(folder, number).write_bytes(content)
     assert [entry.index for entry in read(folder)] == [100]
-    assert len(segment_numbers(folder)) == 1
+    assert len(list_segment_numbers(folder)) == 1
 
 
 @pytest.mark.parametrize("failing", ["pwrite", "fsync", "fdatasync", "rename"])

@@ -136,7 +136,7 @@ async def test_a_learner_finds_the_voters_that_replaced_all_known_ones(cluster):
     await cluster["a"].kill()
     await leader.propose(b"new", timeout_s=30)
     learner = await cluster["x"].start()
-    learner.update_voters(["b"])
+    learner.add_voter_hints(["b"])
     with trio.fail_after(30):
         await learner.wait_applied(leader.commit_index)
     assert learner.voters == ("b",)

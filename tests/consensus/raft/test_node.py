@@ -36,8 +36,8 @@ async def test_entries_that_are_proposed_together_each_get_their_outcome(cluster
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
     with pytest.raises(EntryTooLarge):
-        await leader.propose_each([b"0", bytes(cluster.config.entry_bytes_max + 1)], timeout_s=30)
-    outcomes = await leader.propose_each([b"1", b"2", b"3", b"4"], timeout_s=30)
+        await leader.propose_batch([b"0", bytes(cluster.config.entry_bytes_max + 1)], timeout_s=30)
+    outcomes = await leader.propose_batch([b"1", b"2", b"3", b"4"], timeout_s=30)
     assert [type(outcome) for outcome in outcomes] == [Applied, Applied, Applied, QueueFull]
     assert [outcome.result for outcome in outcomes[:3]] == [1, 2, 3]
     await cluster.settle()
@@ -45,7 +45,7 @@ async def test_entries_that_are_proposed_together_each_get_their_outcome(cluster
     for member in followers:
         assert member.fsm.entries == [b"1", b"2", b"3"]
         with pytest.raises(NotLeader):
-            await member.node.propose_each([b"5"], timeout_s=30)
+            await member.node.propose_batch([b"5"], timeout_s=30)
 
 
 async def test_entries_that_are_proposed_together_are_not_applied_without_a_quorum(cluster):
@@ -53,7 +53,7 @@ async def test_entries_that_are_proposed_together_are_not_applied_without_a_quor
     await cluster.grow("a", "b")
     leader = await cluster.leader()
     await next(member for member in cluster.members.values() if member.node is not leader).kill()
-    outcomes = await leader.propose_each([b"1", b"2"], timeout_s=0.1)
+    outcomes = await leader.propose_batch([b"1", b"2"], timeout_s=0.1)
     assert [type(outcome) for outcome in outcomes] == [ProposalTimeout] * 2
     assert cluster[leader.node_id].fsm.entries == []
 

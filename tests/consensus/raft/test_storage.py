@@ -11,14 +11,14 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from consensus.raft.durable_file import read_sealed, write_sealed
+from consensus.raft.durable_file import read_checksummed, write_checksummed
 from consensus.raft.errors import StorageDamaged, StorageMisused
 from consensus.raft.journal_segments import create_segments, open_segments
 from consensus.raft.record import Entry, encode_record
-from consensus.raft.segment import segment_numbers
+from consensus.raft.segment import list_segment_numbers
 from consensus.raft.snapshot import SnapshotHeader, read_snapshot, write_snapshot
 from consensus.raft.storage import create_storage, open_storage
-from consensus.raft.voter_set import VoterChange, VoterHistory, change_voters
+from consensus.raft.voter_set import VoterChange, VoterHistory, make_voter_change
 from consensus.raft.votes import Votes, load_votes, save_votes
 
 
@@ -133,9 +133,9 @@ def test_voter_history_follows_the_log():
 
 
 def test_voter_changes():
-    assert change_voters(("a",), "add", "b") == VoterChange("add", "b", ("a", "b"))
-    assert change_voters(("a",), "add", "a") is None
-    assert change_voters(("a",), "rem", "a") is None, "the last voter stays"
+    assert make_voter_change(("a",), "add", "b") == VoterChange("add", "b", ("a", "b"))
+    assert make_voter_change(("a",), "add", "a") is None
+    assert make_voter_change(("a",), "rem", "a") is None, "the last voter stays"
     change = VoterChange("rem", "a", ("b",))
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(change), type=VoterChange) == change
 
@@ -202,13 +202,13 @@ def test_the_votes_file_is_compatible_in_both_directions(tmp_path):
         voted_for: str | None = None
 
     path = tmp_path / "votes"
-    write_sealed(path, b"HMVOTES1", [msgspec.msgpack.encode(Earlier(7, "b"))])
+    write_checksummed(path, b"HMVOTES1", [msgspec.msgpack.encode(Earlier(7, "b"))])
     file = load_votes(path)
     assert (file.votes, file.segment) == (Votes(7, "b"), 0)
     file.save_segment_number(3)
     file.keep(Votes(8, None))
     assert load_votes(path).segment == 3
-    assert msgspec.msgpack.decode(read_sealed(path, b"HMVOTES1"), type=Earlier) == Earlier(8, None)
+    assert msgspec.msgpack.decode(read_checksummed(path, b"HMVOTES1"), type=Earlier) == Earlier(8, None)
 
 
 def test_the_votes_file_names_the_newest_segment_before_its_entries_are_durable(tmp_path):
@@ -230,11 +230,11 @@ def test_the_votes_file_names_the_newest_segment_before_its_entries_are_durable(
     log.keep_newest = keep
     log.append([Entry(bytes(300), n, 1) for n in range(2, 20)])
     log.sync()
-    assert kept[0] == segment_numbers(folder)[-1] > 3
+    assert kept[0] == list_segment_numbers(folder)[-1] > 3
     log.truncate(4)
-    assert kept[0] == segment_numbers(folder)[-1] < 3
+    assert kept[0] == list_segment_numbers(folder)[-1] < 3
     log.restart(Entry(b"\1", 50, 2))
     log.sync()
-    assert kept[0] == segment_numbers(folder)[-1]
+    assert kept[0] == list_segment_numbers(folder)[-1]
     log.close()
     assert reopen() == 1

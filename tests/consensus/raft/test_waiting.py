@@ -6,19 +6,19 @@ import math
 
 import trio
 
-from consensus.raft.waiting import Alarm, Deadlines
+from consensus.raft.waiting import Deadlines, InterruptibleSleep
 
 
 async def test_an_alarm_ends_when_rung_or_at_its_earliest_deadline(autojump_clock):
-    alarm = Alarm()
+    alarm = InterruptibleSleep()
     began_s = trio.current_time()
     await alarm.sleep(5)
     assert trio.current_time() == began_s + 5
     async with trio.open_nursery() as nursery:
         nursery.start_soon(alarm.sleep, 100)
         await trio.sleep(1)
-        alarm.ring_by(began_s + 9)
-        alarm.ring_by(began_s + 56)
+        alarm.wake_by(began_s + 9)
+        alarm.wake_by(began_s + 56)
     assert trio.current_time() == began_s + 9
     async with trio.open_nursery() as nursery:
         nursery.start_soon(alarm.sleep, 100)
@@ -28,7 +28,7 @@ async def test_an_alarm_ends_when_rung_or_at_its_earliest_deadline(autojump_cloc
 
 
 async def test_an_alarm_that_rang_before_the_sleep_ends_it_once(autojump_clock):
-    alarm = Alarm()
+    alarm = InterruptibleSleep()
     began_s = trio.current_time()
     alarm.ring()
     await alarm.sleep(5)

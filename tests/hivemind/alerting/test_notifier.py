@@ -17,8 +17,8 @@ from consensus.log.errors import Unavailable
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, HeartbeatTarget, Silence, WebhookTarget
 from consensus.outcomes import Refusal
-from consensus.replica.proposer import Committed
-from hivemind.alerting.notice import Notice
+from consensus.replica.proposer import CommittedCommand
+from hivemind.alerting.notice import AlertNotification
 from hivemind.alerting.notifier import AlertNotifier, NotificationTiming
 from hivemind.exports.delivery import TargetAway
 from tests.consensus.making import Feed
@@ -35,7 +35,7 @@ def autojump_clock() -> trio.testing.MockClock:
 
 def alert(subject: str, kind: AlertKind = AlertKind.NODE_LOST, severity: Severity = Severity.CRITICAL) -> Alert:
     return Alert(
-        id=kind.id_of(subject),
+        id=kind.get_lifecycle_id(subject),
         severity=severity,
         resource=f"node/{subject}",
         message=f"{subject} does not respond",
@@ -59,7 +59,7 @@ class World:
     def now_s(self) -> float:
         return BEGIN_S + trio.current_time()
 
-    async def send(self, receiver: AlertReceiver, notice: Notice) -> str:
+    async def send(self, receiver: AlertReceiver, notice: AlertNotification) -> str:
         self.attempts += 1
         await trio.sleep(0.1)
         if receiver.name in self.away:
@@ -68,12 +68,12 @@ class World:
         self.sent.append((receiver.name, [each.id for each in notice.begun], [each.id for each in notice.ended]))
         return ""
 
-    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         await trio.lowlevel.checkpoint()
         if self.record_failures:
             self.record_failures -= 1
             raise Unavailable("no leader")
-        return Committed(self.feed.fsm.index, self.feed(command))
+        return CommittedCommand(self.feed.fsm.index, self.feed(command))
 
     def notifier(self) -> AlertNotifier:
         return AlertNotifier(

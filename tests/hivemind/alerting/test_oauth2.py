@@ -18,7 +18,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import CreateAlertReceiver
-from consensus.log.features import compute_level
+from consensus.log.features import compute_required_level
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, OAuth2Client
 from runtime.user_urls import UserUrls
 from tests.hivemind.alerting.test_senders import senders
@@ -127,5 +127,5 @@ def test_what_cannot_work_is_refused_and_older_nodes_get_no_client() -> None:
     target = EmailTarget(to=[SENDER], sender=SENDER, server="mail.test", oauth2=client)
     receiver = AlertReceiver(name="mail", email=target)
     assert set(dict(receiver.problems())) == {"email.secret", "email.oauth2.token_url", "email.oauth2.user"}
-    assert compute_level(CreateAlertReceiver(receiver)) == 4
-    assert compute_level(CreateAlertReceiver(replace(receiver, email=replace(target, oauth2=None)))) == 3
+    assert compute_required_level(CreateAlertReceiver(receiver)) == 4
+    assert compute_required_level(CreateAlertReceiver(replace(receiver, email=replace(target, oauth2=None)))) == 3

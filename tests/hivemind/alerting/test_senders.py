@@ -29,8 +29,8 @@ from consensus.model.alert_receiver import (
 )
 from consensus.model.alert_titles import make_title
 from hivemind.alerting import messages
-from hivemind.alerting.notice import Notice
-from hivemind.alerting.senders import Senders
+from hivemind.alerting.notice import AlertNotification
+from hivemind.alerting.senders import NotificationSender
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 from runtime.user_urls import UserUrls
@@ -39,7 +39,7 @@ from tests.support.git_server import write_certificate
 from tests.support.smtp_server import SmtpServer
 
 LOCAL = UserUrls([ip_network("127.0.0.0/8")])
-NEWS = Notice([alert("n1")], [alert("n2")], [alert("n3")])
+NEWS = AlertNotification([alert("n1")], [alert("n2")], [alert("n3")])
 
 
 class Target:
@@ -67,11 +67,11 @@ async def target() -> AsyncIterator[Target]:
         nursery.cancel_scope.cancel()
 
 
-def senders(urls: UserUrls = LOCAL, **secrets: str) -> Senders:
+def senders(urls: UserUrls = LOCAL, **secrets: str) -> NotificationSender:
     def secret(name: str) -> bytes:
         return f"{secrets[name]}\n".encode()
 
-    return Senders(urls, secret=secret, now_s=lambda: BEGIN_S + 60)
+    return NotificationSender(urls, secret=secret, now_s=lambda: BEGIN_S + 60)
 
 
 async def test_webhook_and_alertmanager(target: Target) -> None:
@@ -113,7 +113,7 @@ async def test_slack(target: Target) -> None:
 
 
 def test_long_messages_to_slack_are_cut() -> None:
-    text = messages.format_slack(Notice([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
+    text = messages.format_slack(AlertNotification([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
     assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not respond\n")
     assert text.endswith("\nand 10 more: `hivemind alert ls`")
 
@@ -133,7 +133,7 @@ async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
         "heartbeat": {"secret": "url"},
     }.items():
         receiver, target.status = msgspec.convert({"name": "it", kind: fields}, AlertReceiver), 200
-        await own.send(receiver, Notice([alert("n_1")], [], []))
+        await own.send(receiver, AlertNotification([alert("n_1")], [], []))
         target.status = 404
         refusal = await own.test(receiver)
         assert ("responded with 404" in refusal, "t0" in refusal) == (True, False)
@@ -153,7 +153,7 @@ async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
 @pytest.mark.parametrize("text", ["a", "*", "\U0001f600"])
 @pytest.mark.parametrize("count", [1, 200])
 def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> None:
-    notice = Notice([replace(alert("n1"), message=text * 5000)] * count, [], [])
+    notice = AlertNotification([replace(alert("n1"), message=text * 5000)] * count, [], [])
     assert 0 < len(messages.format_discord(notice)["content"].encode()) <= 2000
     assert 0 < len(messages.format_telegram(notice, TelegramTarget(secret="bot", chat_id=1))["text"].encode()) <= 4096
     assert 0 < len(messages.format_ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
@@ -187,7 +187,7 @@ async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         if tls != "off":
             assert "its certificate is not trusted" in await senders(login=login).test(receiver)
         monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-        await senders(login=login).send(receiver, Notice([alert("n1\nn2")], [], []))
+        await senders(login=login).send(receiver, AlertNotification([alert("n1\nn2")], [], []))
         if login:
             assert "535 wrong password" in await senders(login="ann:wrong").test(receiver)
         assert "127.0.0.1" in await senders(UserUrls(), login=login).test(receiver)

@@ -8,7 +8,7 @@ import pytest
 
 from hivemind.api_server.image_inspector import ImageInspector
 from runtime.engine.errors import ImageNotFound
-from runtime.engine.image_facts import ImageFacts, parse_facts
+from runtime.engine.image_facts import ImageFacts, build_image_facts
 from runtime.engine.registry_login import NoLogins
 from tests.runtime.fake_engine import FakeEngine
 from tests.support.registry import Registry
@@ -35,5 +35,5 @@ async def test_an_image_is_read_once_from_its_registry() -> None:
 
 
 def test_only_valid_tcp_ports_count() -> None:
-    facts = parse_facts(["data/"], ["8080/tcp", "53/udp", "443", "0/tcp", "70000", "a"], None)
+    facts = build_image_facts(["data/"], ["8080/tcp", "53/udp", "443", "0/tcp", "70000", "a"], None)
     assert facts == ImageFacts(volumes=("/data",), ports=(443, 8080))

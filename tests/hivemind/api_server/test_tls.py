@@ -10,7 +10,7 @@ from cryptography import x509
 
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import LIFETIME, CertificateFiles
-from hivemind.api_server.tls import TlsFiles
+from hivemind.api_server.tls import ReloadingTlsContext
 from hivemind.client.pinning import pinned_context
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
@@ -18,7 +18,7 @@ from hivemind.peer.ca import ClusterCA
 from hivemind.peer.names import certificate_name
 from runtime.peers.errors import CertificateInvalid
 
-NOW = certificate.utc_now()
+NOW = certificate.get_certificate_time()
 NAMES = certificate.list_certificate_names("node-1", ["127.8.8.8", "0.0.0.0"])
 
 
@@ -59,7 +59,7 @@ def trusting(ca: ClusterCA) -> ssl.SSLContext:
 def test_clients_that_trust_the_cluster_reach_the_node_by_all_its_names(
     tmp_path: Path, ca: ClusterCA, name: str
 ) -> None:
-    tls = TlsFiles(make(tmp_path, ca), None)
+    tls = ReloadingTlsContext(make(tmp_path, ca), None)
     tls.load()
     assert handshake(tls.context(), trusting(ca), name)
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -97,8 +97,8 @@ def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: C
 
 def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(tmp_path: Path, ca: ClusterCA) -> None:
     other = ClusterCA.make("public", now_s=NOW.timestamp())
-    own = TlsFiles(make(tmp_path, ca), None)
-    given = TlsFiles(make(tmp_path, other, "given"), None, own.context)
+    own = ReloadingTlsContext(make(tmp_path, ca), None)
+    given = ReloadingTlsContext(make(tmp_path, other, "given"), None, own.context)
     own.load()
     given.load()
     assert handshake(given.context(), pinned_context(ca.certificate_pem), "any.name")
@@ -124,7 +124,7 @@ def test_released_settings_keep_their_meaning(
 
 def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_path: Path, ca: ClusterCA) -> None:
     files = make(tmp_path, ca)
-    tls = TlsFiles(files, None)
+    tls = ReloadingTlsContext(files, None)
     tls.load()
     before = handshake(tls.context(), trusting(ca), "localhost")
     tls._reload_if_changed()
@@ -137,13 +137,13 @@ def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_
     tls._reload_if_changed()
     assert handshake(tls.context(), trusting(ca), "localhost") == after
     with pytest.raises(StartupError, match="TLS: expected"):
-        TlsFiles(files, None).load()
+        ReloadingTlsContext(files, None).load()
 
 
 def test_clients_must_show_a_certificate_where_a_client_ca_is_set(tmp_path: Path, ca: ClusterCA) -> None:
     files = make(tmp_path, ca)
     (tmp_path / "ca.pem").write_text(ca.certificate_pem)
-    tls = TlsFiles(files, tmp_path / "ca.pem")
+    tls = ReloadingTlsContext(files, tmp_path / "ca.pem")
     tls.load()
     client = trusting(ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2

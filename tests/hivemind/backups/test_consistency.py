@@ -10,7 +10,7 @@ import pytest
 from consensus.model.backup import Dump
 from consensus.model.recovery_point import VolumeEntry
 from hivemind.backups.consistency import StackCapture
-from hivemind.backups.retention import REPLACED_KEPT_S, list_last_of_replaced
+from hivemind.backups.retention import REPLACED_KEPT_S, list_last_points_of_lineages
 from runtime.backups.capture import services
 from runtime.backups.capture.services import VolumeFacts
 from runtime.volumes.results import DumpFailed
@@ -66,8 +66,8 @@ def test_the_last_point_of_replaced_data_is_kept_for_a_while():
         SimpleNamespace(id=at_s, at_s=at_s, complete=complete, volumes=[SimpleNamespace(name="data", line=line)])
         for at_s, line, complete in history
     ]
-    assert list(list_last_of_replaced(points, 4 + REPLACED_KEPT_S)) == [4, 2]
-    assert list(list_last_of_replaced(points, 5 + REPLACED_KEPT_S)) == [4]
+    assert list(list_last_points_of_lineages(points, 4 + REPLACED_KEPT_S)) == [4, 2]
+    assert list(list_last_points_of_lineages(points, 5 + REPLACED_KEPT_S)) == [4]
 
 
 async def test_a_mysql_dump_says_that_it_lacks_accounts():

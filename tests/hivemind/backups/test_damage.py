@@ -20,7 +20,7 @@ from consensus.model.recovery_point import PointRetention, RecoveryPoint, Volume
 from consensus.model.stack_contents import StackContents, encode_contents
 from hivemind.recovery.export.point import ExportError
 from hivemind.recovery.export.stacks import StackPoint
-from hivemind.recovery.project_snapshot import add_project
+from hivemind.recovery.project_snapshot import add_project_snapshot
 from runtime.backups.repository import image_blobs, last_check
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
@@ -91,7 +91,7 @@ class Site:
             dump = await repository.write_dump("shop", run, pieces, volume="rows")
         image, folder = generate("image")[:2000] + generate(number)[:1000], await BlobFolder.open(repository)
         async with stream(image) as pieces:
-            await folder.write_known(pieces, compute_digest(image), len(image))
+            await folder.write_with_digest(pieces, compute_digest(image), len(image))
         sync = await repository.write_record("shop", run, "sync", b"checksums")
         volumes = (
             VolumeEntry(name="files", consistency="stopped", data=files, sync_base=sync),
@@ -107,7 +107,7 @@ class Site:
             images=(compute_digest(image),),
         )
         if self.writes_restic:
-            point, _ = await add_project(repository, point, CONTENTS)
+            point, _ = await add_project_snapshot(repository, point, CONTENTS)
         return await repository.write_point(point, CONTENTS)
 
     async def prune(self, keep=ONE):
@@ -115,7 +115,7 @@ class Site:
         with suppress(RepositoryDamaged):
             await self.repository.prune("shop", keep, before_s=3600)
         with suppress(RepositoryDamaged):
-            await ImageBlobs(self.repository).require_listed(points := await self.repository.list_all_points())
+            await ImageBlobs(self.repository).require_blobs_present(points := await self.repository.list_all_points())
             needed = {digest for each in points for digest in each.image_blobs}
             await (await BlobFolder.open(self.repository)).prune(needed.__contains__)
         return await self.repository.survey("shop", before_s=3600, is_doubtful=True)
@@ -214,7 +214,7 @@ async def check_object(site, pinned, path, damage):
         assert await site.verify(pinned) == ""
 
     # Once a person has deleted the damaged point, nothing of the damage remains.
-    doomed = next((each for each in await site.repository.find_unlisted() if each.id == pinned.id), pinned)
+    doomed = next((each for each in await site.repository.find_orphans_and_damaged() if each.id == pinned.id), pinned)
     await site.repository.set_pinned(doomed, is_pinned=False)
     await site.repository.remove_point(doomed)
     findings = await site.prune()

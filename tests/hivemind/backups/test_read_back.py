@@ -20,7 +20,7 @@ from hivemind.backups.read_back import RecoveryPointVerifier, select_objects
 from hivemind.recovery.pruning import list_expired_wal
 from runtime.backups.repository import image_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.names import mark_owner, name_base
+from runtime.backups.repository.names import make_base_backup_name, make_wal_owner_prefix
 from runtime.databases.catalog import Base, BaseFacts, Chunk, History
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.engine.errors import EngineError
@@ -91,10 +91,10 @@ async def test_the_wal_after_a_point_is_read(tmp_path, monkeypatch, fault):
     await (reader := RecoveryPointVerifier(repository, point)).survey(State(cluster=CLUSTER))
     if fault == "none":
         assert {each.name for each in chunks} < reader.sizes.keys()
-        await reader.read_rest(reader.sizes)
+        await reader.read_images_and_wal(reader.sizes)
     else:
         with pytest.raises(RepositoryDamaged, match="volume pg: the WAL archive is incomplete"):
-            await reader.read_rest(reader.sizes)
+            await reader.read_images_and_wal(reader.sizes)
 
 
 async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blobs(tmp_path, monkeypatch):
@@ -114,11 +114,11 @@ async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blo
     assert len(files) == 3
     point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(new,)),))
     await (reader := RecoveryPointVerifier(repository, point)).survey(State(cluster=CLUSTER))
-    await reader.read_rest(reader.sizes)
+    await reader.read_images_and_wal(reader.sizes)
     part = next(path for path in files if not path.suffix)
     part.write_bytes(part.read_bytes()[:-1])
     with pytest.raises(RepositoryDamaged, match="image web:1"):
-        await reader.read_rest(reader.sizes)
+        await reader.read_images_and_wal(reader.sizes)
 
 
 async def test_the_registry_is_asked_for_the_images_that_a_point_lacks():
@@ -144,12 +144,12 @@ async def test_the_registry_is_asked_for_the_images_that_a_point_lacks():
 
 
 def test_an_offline_prune_keeps_the_wal_of_base_backups_and_of_what_may_be_the_present_data():
-    saved_ms, owner = int(NOW_S * 1000), mark_owner("first")
+    saved_ms, owner = int(NOW_S * 1000), make_wal_owner_prefix("first")
     present, replaced, newer = (History(owner, line, "7") for line in ("a1", "b2", "c3"))
     point = RecoveryPoint(id="point", incarnation="first", name="shop", at_s=NOW_S, number=2)
     volume = VolumeEntry(name="pg", consistency="snapshot", line="a1", data=StoredData(name="x", stored_bytes=0))
     expired = [Base(present, 1, 0, 1, 1, 1), Chunk(present, 1, 0, 100, 1), Chunk(replaced, 1, 0, 100, 1)]
     kept = [Base(present, 1, 100, 101, 2, 2), Chunk(present, 1, 100, 200, 2), Chunk(newer, 1, 0, 100, saved_ms + 1)]
     names = [each.name for each in (*expired, *kept)]
-    assert list_expired_wal(names, [name_base(point, volume)], {"a1"}, NOW_S) == names[:3]
+    assert list_expired_wal(names, [make_base_backup_name(point, volume)], {"a1"}, NOW_S) == names[:3]
     assert list_expired_wal(names[1:2], [], {"a1"}, NOW_S) == []

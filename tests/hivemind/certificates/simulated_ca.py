@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from hivemind.certificates.acme import renewal_name
+from hivemind.certificates.acme import compute_renewal_id
 
 DAY_S = 86_400.0
 STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
@@ -185,7 +185,7 @@ class SimulatedCa:
         age = 1.1 if "clock far ahead" in self.faults else 0.7 if "clock ahead" in self.faults else 0
         begin_s = self.clock() - age * self.lifetime_s
         certificate = _sign("Simulated", request.public_key(), names, begin_s, begin_s + self.lifetime_s)
-        self.issued[renewal_name(certificate)] = begin_s, begin_s + self.lifetime_s
+        self.issued[compute_renewal_id(certificate)] = begin_s, begin_s + self.lifetime_s
         order.update(status="valid", chain=certificate.public_bytes(serialization.Encoding.PEM))
         if "loses answers" in self.faults:
             raise httpx2.ReadTimeout("no answer")

@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from hivemind.certificates.acme import AcmeAway, AcmeClient, AcmeError, renewal_name
+from hivemind.certificates.acme import AcmeAway, AcmeClient, AcmeError, compute_renewal_id
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 DIRECTORY = {name: f"https://ca.test/{name}" for name in ("newNonce", "newAccount", "newOrder", "renewalInfo")}
@@ -64,12 +64,12 @@ def test_the_name_of_a_certificate_is_that_of_the_rfc() -> None:
         .add_extension(issuer, critical=False)
         .sign(KEY, hashes.SHA256())
     )
-    assert renewal_name(certificate) == "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
+    assert compute_renewal_id(certificate) == "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
 
 
 async def test_a_renewal_names_its_predecessor_if_the_server_knows_that() -> None:
     server = Server()
-    window = await server.client.renewal_window("a.b")
+    window = await server.client.fetch_renewal_window("a.b")
     assert window is not None
     assert window.start == datetime(2025, 1, 2, 4, tzinfo=UTC)
     await server.client.order("shop.dev", "a.b")

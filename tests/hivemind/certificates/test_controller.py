@@ -17,8 +17,8 @@ from cryptography import x509
 
 from consensus import commands as c
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.setting import section_of
-from hivemind.certificates.accounts import Accounts
+from consensus.model.setting import read_settings_section
+from hivemind.certificates.accounts import AcmeAccounts
 from hivemind.certificates.backoff import OrderTiming
 from hivemind.certificates.dns_lookups import DnsLookups
 from hivemind.certificates.store import decrypt_certificate
@@ -132,8 +132,8 @@ async def test_a_deactivated_account_is_replaced(tmp_path: Path) -> None:
         await world.lead_until(world.has("a.example.org"))
         for domain, settings in (("b.example.org", {}), ("c.example.org", {"email": "new@example.org"})):
             before = world.feed.state.acme_accounts[server.directory]
-            accounts = Accounts(world.feed.fsm, world.keys, world.sources, world.propose)
-            async with accounts.client(section_of(world.feed.state.settings, DomainSettings)) as client:
+            accounts = AcmeAccounts(world.feed.fsm, world.keys, world.sources, world.propose)
+            async with accounts.client(read_settings_section(world.feed.state.settings, DomainSettings)) as client:
                 await client._post(client.account, {"status": "deactivated"})
             world.use(server, **settings)
             world.deploy(domain)

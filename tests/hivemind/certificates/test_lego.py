@@ -24,7 +24,7 @@ from hivemind.certificates import dns_lookups
 from hivemind.certificates.acme import AcmeError
 from hivemind.certificates.dns_lookups import DnsLookups
 from hivemind.certificates.lego import program
-from hivemind.certificates.lego.variables import hide_values, list_allowed, parse_variables
+from hivemind.certificates.lego.variables import list_allowed_variables, parse_variables, redact_values
 from tests.hivemind.certificates.world import World
 from tests.support.addresses import refusing_server
 from tests.support.knot import TSIG_SECRET, Knot, knot
@@ -168,7 +168,7 @@ async def test_a_leader_without_a_usable_lego_says_so(servers: Any, monkeypatch:
 async def test_no_provider_of_this_lego_gets_a_variable_for_a_file_or_a_program() -> None:
     lego = program.Lego()
     codes = re.findall(r"[a-z0-9-]+", (await lego._ask("dnshelp")).rpartition(":\n")[2].partition("More")[0])
-    allowed = {name for code in codes if code != "exec" for name in list_allowed(await lego.describe(code))}
+    allowed = {name for code in codes if code != "exec" for name in list_allowed_variables(await lego.describe(code))}
     assert len(allowed) > 400
     suspect = re.compile(r"^(LD_|GO[A-Z]{1,8}$|LEGO_|EXEC_)|(^|_)(FILE|PATH|PROXY|HOME|EDGERC|LOCATION|PROGRAM)$")
     assert [name for name in allowed if suspect.search(name)] == []
@@ -200,7 +200,7 @@ async def test_providers_that_run_programs_and_a_hook_beside_a_provider_are_refu
 
 def test_variables_that_name_files_are_not_allowed() -> None:
     about = {"A_TOKEN": "token (`A_TOKEN_FILE` is not supported)", "A_KEY_FILE": "key", "A_RC": "Path to the settings"}
-    assert list_allowed("\n".join(f'  - "{name}":  {text}' for name, text in about.items())) == ["A_TOKEN"]
+    assert list_allowed_variables("\n".join(f'  - "{name}":  {text}' for name, text in about.items())) == ["A_TOKEN"]
 
 
 def test_a_secret_is_read_like_an_env_file_and_its_errors_quote_no_value() -> None:
@@ -216,5 +216,5 @@ def test_a_secret_is_read_like_an_env_file_and_its_errors_quote_no_value() -> No
     st.text("xyz019+/=-", min_size=8, max_size=30), st.sampled_from(["{}", "a.dev:{},b.dev:b", "https://u:{}@h.test"])
 )
 def test_no_form_of_a_token_stays_in_an_error(token: str, form: str) -> None:
-    shown = hide_values(f"GET /?t={quote_plus(token)}: bad {token}", {"A_LOGIN": form.format(token)})
+    shown = redact_values(f"GET /?t={quote_plus(token)}: bad {token}", {"A_LOGIN": form.format(token)})
     assert shown == "GET /?t=$A_LOGIN: bad $A_LOGIN"

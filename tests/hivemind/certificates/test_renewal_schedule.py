@@ -17,7 +17,7 @@ from consensus.model.domain_settings import LETS_ENCRYPT, DomainSettings
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret import DataKey
 from consensus.outcomes import Refusal
-from hivemind.certificates.public_names import is_public
+from hivemind.certificates.public_names import is_public_domain
 from hivemind.certificates.renewal_schedule import choose_issuer, plan_certificates
 from tests.consensus.making import Feed, spec
 from tests.hivemind.certificates.simulated_ca import STAGING, make_chain
@@ -193,7 +193,7 @@ def test_own_certificates_replace_the_clusters_and_warn_before_their_end(feed: F
 def test_which_names_a_public_ca_signs() -> None:
     public = ("shop.dev", "*.shop.dev", "example.dev", "xn--mller-kva.de", "shop.co.uk")
     others = ("localhost", "web", "shop.test", "shop.example.com", "a.local", "*.corp.internal", "10.0.0.1", "::1")
-    assert [name for name in (*public, *others) if is_public(name)] == list(public)
+    assert [name for name in (*public, *others) if is_public_domain(name)] == list(public)
 
 
 def test_a_certificate_that_begins_in_the_future_is_renewed_at_once(feed: Feed) -> None:

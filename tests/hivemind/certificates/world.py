@@ -13,7 +13,7 @@ from consensus.model.app_spec import Port
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import HttpRoute
 from consensus.outcomes import Done
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.certificates.accounts import CredentialSources
 from hivemind.certificates.backoff import OrderTiming
 from hivemind.certificates.controller import CertificateController
@@ -49,13 +49,13 @@ class World:
     def clock(self) -> float:
         return BEGIN_S + trio.current_time() - self._begun
 
-    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         await trio.lowlevel.checkpoint()
         if type(command) is self.lost:
             self.lost = None
             self.has_lost.set()
             raise Unavailable("no leader")
-        return Committed(self.feed.fsm.index, self.feed(command, time_s=self.clock()))
+        return CommittedCommand(self.feed.fsm.index, self.feed(command, time_s=self.clock()))
 
     def use(self, server: Pebble, **settings: str) -> None:
         self.stored["ca"] = server.ca

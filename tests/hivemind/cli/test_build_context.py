@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.deploying.build_context import BuildContext, read_context
+from hivemind.deploying.build_context import BuildContext, read_build_context
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import is_added_dockerfile
 from tests.support.unprivileged import call_unprivileged
@@ -37,39 +37,39 @@ def folder(tmp_path: Path) -> Path:
 
 def test_the_archive_has_what_the_ignore_file_leaves(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(".git\r\ndocs/*.log\r\nDockerfile\r\n".encode("utf-16"))
-    entries = _packed(read_context(folder))
+    entries = _packed(read_build_context(folder))
     assert set(entries) == {".", "Dockerfile", ".dockerignore", "main.py", "docs", "docs/b.txt", "link"}
     assert [name for name, entry in entries.items() if is_added_dockerfile(entry)] == ["Dockerfile"]
     assert entries["link"].linkname == "main.py"
     assert {(entry.uid, entry.uname) for entry in entries.values()} == {(0, "")}
     (folder / "Dockerfile.dockerignore").write_text("docs\nlink")
-    assert set(_packed(read_context(folder))) >= {".git", ".git/config"}
-    assert "docs" not in _packed(read_context(folder))
+    assert set(_packed(read_build_context(folder))) >= {".git", ".git/config"}
+    assert "docs" not in _packed(read_build_context(folder))
 
 
 def test_a_dockerfile_may_be_elsewhere(folder: Path) -> None:
     other = folder.parent / "Dockerfile.prod"
     other.write_text("FROM a")
-    context = read_context(folder, str(other))
+    context = read_build_context(folder, str(other))
     assert _packed(context)[context.dockerfile].size == 6
-    assert read_context(folder, inline="FROM b").added == b"FROM b"
+    assert read_build_context(folder, inline="FROM b").added == b"FROM b"
     (folder / "Dockerfile").write_text("FROM ä", encoding="utf-16")
-    assert read_context(folder).added == "FROM ä".encode()
+    assert read_build_context(folder).added == "FROM ä".encode()
 
 
 def test_the_fingerprint_follows_contents_and_not_times(folder: Path) -> None:
-    before = read_context(folder).fingerprint()
+    before = read_build_context(folder).fingerprint()
     os.utime(folder / "main.py", (1, 1))
-    assert read_context(folder).fingerprint() == before
+    assert read_build_context(folder).fingerprint() == before
     seen = {before}
     (folder / "main.py").write_text("changed")
-    seen.add(read_context(folder).fingerprint())
+    seen.add(read_build_context(folder).fingerprint())
     (folder / "main.py").chmod(0o755)
-    seen.add(read_context(folder).fingerprint())
+    seen.add(read_build_context(folder).fingerprint())
     (folder / "link").unlink()
     (folder / "link").symlink_to("docs")
-    seen.add(read_context(folder).fingerprint())
-    seen.add(read_context(folder, inline="FROM x").fingerprint())
+    seen.add(read_build_context(folder).fingerprint())
+    seen.add(read_build_context(folder, inline="FROM x").fingerprint())
     assert len(seen) == 5
 
 
@@ -79,18 +79,18 @@ def test_a_file_that_opens_but_cannot_be_read_is_named(folder: Path, monkeypatch
 
     monkeypatch.setattr("hashlib.file_digest", fail)
     with pytest.raises(OSError, match="Invalid argument") as raised:
-        read_context(folder).fingerprint()
+        read_build_context(folder).fingerprint()
     assert Path(raised.value.filename).parent == folder
 
 
 def test_what_is_missing_is_named(folder: Path) -> None:
     with pytest.raises(InvalidInput, match="there is no such Dockerfile"):
-        read_context(folder, "Dockerfile.missing")
+        read_build_context(folder, "Dockerfile.missing")
     with pytest.raises(InvalidInput, match="expected the directory"):
-        read_context(folder / "nowhere")
+        read_build_context(folder / "nowhere")
     (folder / ".dockerignore").write_text("a\n!")
     with pytest.raises(InvalidInput, match=r"\.dockerignore: expected a pattern"):
-        read_context(folder)
+        read_build_context(folder)
 
 
 @pytest.mark.parametrize("name", ["docs/Dockerfile", "linked/Dockerfile", "Dockerfile.link"])
@@ -100,7 +100,7 @@ def test_the_dockerfile_is_sent_from_ignored_folders_and_through_links(folder: P
     (folder / "linked").symlink_to("docs")
     (folder / "Dockerfile.link").symlink_to("docs/Dockerfile")
     (folder / ".dockerignore").write_text(ignored)
-    context = read_context(folder, name)
+    context = read_build_context(folder, name)
     entries = _packed(context)
     assert (entries[context.dockerfile].size, is_added_dockerfile(entries[context.dockerfile])) == (6, bool(ignored))
     assert any(each.startswith("docs") for each in entries) != bool(ignored)
@@ -108,7 +108,7 @@ def test_the_dockerfile_is_sent_from_ignored_folders_and_through_links(folder: P
 
 def test_the_dockerfile_may_be_in_lower_case(folder: Path) -> None:
     (folder / "Dockerfile").rename(folder / "dockerfile")
-    assert read_context(folder).dockerfile == "dockerfile"
+    assert read_build_context(folder).dockerfile == "dockerfile"
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def test_only_what_the_build_uses_must_be_readable(folder: Path, ignored: str, s
     (folder / ".dockerignore").write_text(ignored)
     (folder / "pgdata").mkdir(mode=0)
     (folder / "acme.json").touch(mode=0)
-    context = read_context(folder)
+    context = read_build_context(folder)
     if is_needed:
         with pytest.raises(PermissionError):
             call_unprivileged(context.fingerprint)
@@ -149,5 +149,5 @@ def test_only_what_the_build_uses_must_be_readable(folder: Path, ignored: str, s
 def test_an_exception_brings_back_its_folders_and_nothing_that_is_ignored_in_a_kept_one(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(b"# caf\xe9\n.git\n!.git/config\n**.log\n!docs")
     (folder / ".git").chmod(0o700)
-    entries = _packed(read_context(folder))
+    entries = _packed(read_build_context(folder))
     assert (entries[".git"].mode, ".git/config" in entries, "docs/a.log" in entries) == (0o700, True, False)

@@ -12,10 +12,10 @@ import pytest
 
 from hivemind.client.errors import ApiError
 from hivemind.deploying import project_files
-from hivemind.deploying.build_context import read_context
+from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.builds import list_builds
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.events import ignore
+from hivemind.deploying.events import ignore_event
 from hivemind.deploying.image_build import run_build
 from hivemind.deploying.stack_inputs import StackInputs
 
@@ -47,7 +47,9 @@ class Node:
 
 
 async def send(folder: Path, node: Any, size: int) -> None:
-    await run_build(read_context(folder, inline="FROM scratch"), ["web"], {"args": {"A": "x" * size}}, ignore, node)
+    await run_build(
+        read_build_context(folder, inline="FROM scratch"), ["web"], {"args": {"A": "x" * size}}, ignore_event, node
+    )
 
 
 @pytest.mark.parametrize(
@@ -77,7 +79,7 @@ def test_a_lone_dockerfile_gets_the_secrets_of_git_with_a_warning(tmp_path: Path
         "shop", [], [], [], connection, report=events.append, secret_values={"OF_GIT": "value"}
     )
     with ExitStack() as clones:
-        (build,) = list_builds(project, clones, ignore)
+        (build,) = list_builds(project, clones, ignore_event)
     assert (build.options["args"], build.always) == ({"OF_GIT": "value"}, False)
     assert "secret variable OF_GIT stays in the image's history" in str(events)
     assert "SETTING is secret, so the build does not get it" in str(events)

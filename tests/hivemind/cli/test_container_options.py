@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from consensus.model.app_spec import AppSpec
-from hivemind.cli.specs.app_spec import add_settings
+from hivemind.cli.specs.app_spec import apply_container_flags
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS
 from hivemind.cli.specs.short_forms import expand_short_forms
 
@@ -21,7 +21,7 @@ def body_of(flags: str, **before: Any) -> dict[str, Any]:
     body: dict[str, Any] = {"name": "web", "image": "nginx", **before}
 
     def command(**options: Any) -> None:
-        add_settings(body, options)
+        apply_container_flags(body, options)
 
     made = click.Command("deploy", callback=command, params=[])
     for option in CONTAINER_OPTIONS:

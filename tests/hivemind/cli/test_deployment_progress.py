@@ -9,7 +9,7 @@ import pytest
 
 from hivemind.client import ApiError
 from hivemind.client.plain import finished
-from hivemind.progress.deployment_progress import undo_deployment
+from hivemind.progress.deployment_progress import roll_back_deployment
 
 
 class _Deployment:
@@ -29,7 +29,7 @@ def test_a_deployment_that_rolls_itself_back_meanwhile_is_undone() -> None:
     def undo(*statuses: str) -> None:
         client = _Deployment(*statuses)
         session: Any = SimpleNamespace(ask=lambda work: finished(work(client)))
-        undo_deployment(session, "deployment-1")
+        roll_back_deployment(session, "deployment-1")
         assert not client.statuses
 
     undo("rolled_back")

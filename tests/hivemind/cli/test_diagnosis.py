@@ -8,7 +8,7 @@ import pytest
 
 from consensus.model.remedies import suggest_next_step
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.progress.diagnosis import list_notes
+from hivemind.progress.diagnosis import list_failing_app_notes
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -39,7 +39,7 @@ def test_a_list_says_once_for_each_app_what_is_wrong() -> None:
         container("big", "pending", "unknown", "no node fits: no node has the label a=b"),
         container("done", "completed", "unknown", "exited with code 0"),
     ]
-    assert [note.partition(";")[0] for note in list_notes(rows)] == [
+    assert [note.partition(";")[0] for note in list_failing_app_notes(rows)] == [
         "web: exited with code 3",
         "big: no node fits: no node has the label a=b",
     ]

@@ -17,10 +17,10 @@ from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
-from consensus.model.pattern_errors import reword_pattern
+from consensus.model.pattern_errors import reword_regex_error
 from consensus.model.task import TaskState, TaskStatus
-from consensus.queries.volumes.copy_records import list_blocking_users
-from hivemind.cli.commands.apps.deploy import list_urls
+from consensus.queries.volumes.copy_records import list_tasks_blocking_replace
+from hivemind.cli.commands.apps.deploy import list_app_urls
 from hivemind.cli.inputs.spec_file import read_body
 from hivemind.cli.specs.app_spec import read_file_spec
 from hivemind.config import ConfigError, load
@@ -78,7 +78,7 @@ def test_no_field_of_a_workload_is_explained_by_a_regular_expression():
     for pattern in patterns:
         with pytest.raises(msgspec.ValidationError) as refused:
             msgspec.convert("? ?", Annotated[str, msgspec.Meta(pattern=pattern)])
-        assert "regex" not in reword_pattern(str(refused.value)), "add words to consensus/model/pattern_errors.py"
+        assert "regex" not in reword_regex_error(str(refused.value)), "add words to consensus/model/pattern_errors.py"
     notes = []
     convert_or_note({"name": "My_App", "image": "x"}, AppSpec, "Deployment/My_App", notes)
     assert "a name such as my-app" in str(notes)
@@ -125,7 +125,7 @@ async def test_only_unfinished_runs_hold_a_volume(world, hivemind, end, level):
     state = world.fsm.state
     state = replace(state, cluster=replace(state.cluster, feature_level=level))
     is_free = end is TaskState.COMPLETED and level == LEVEL
-    assert bool(list_blocking_users(state, state.volumes["dumps"], "node-9")) is not is_free
+    assert bool(list_tasks_blocking_replace(state, state.volumes["dumps"], "node-9")) is not is_free
     if end is TaskState.FAILED:
         await world.add_node("node-9")
         refusal = " ".join((await hivemind("volume", "move", "dumps", "node-9")).stderr.split())
@@ -148,7 +148,10 @@ def test_published_ports_are_at_the_host_of_the_server():
         {"container_port": 5432, "host_port": 5432, "host_address": "127.0.0.1"},
         {"container_port": 9000},
     ]
-    assert list_urls({"ports": ports}, "https://[fd00::1]:4483") == ["http://[fd00::1]:8080", "tcp://127.0.0.1:5432"]
+    assert list_app_urls({"ports": ports}, "https://[fd00::1]:4483") == [
+        "http://[fd00::1]:8080",
+        "tcp://127.0.0.1:5432",
+    ]
 
 
 async def test_whoami_names_the_user(hivemind):
@@ -165,7 +168,7 @@ async def test_the_health_of_a_user_of_one_namespace_omits_the_others(world, hiv
 
 
 def test_doctor_recognises_a_daemon_with_another_data_dir():
-    owner = findings.name_program("python3", ["python3", "/opt/bin/hivemind", "daemon", "--data-dir", "/srv"])
+    owner = findings.describe_process("python3", ["python3", "/opt/bin/hivemind", "daemon", "--data-dir", "/srv"])
     (finding,) = findings.evaluate_ports({(4483, "tcp"): f"in use, by {owner} (pid 7)"}, {(4483, "tcp"): "api_port"})
     assert "--data-dir" in finding.advice
-    assert findings.name_program("nginx", ["nginx", "daemon"]) == "nginx"
+    assert findings.describe_process("nginx", ["nginx", "daemon"]) == "nginx"

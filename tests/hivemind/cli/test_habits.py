@@ -23,7 +23,7 @@ from hivemind.cli.compat.kubectl import translate_kubectl
 from hivemind.cli.compat.swarm import translate_swarm
 from hivemind.cli.inputs.label_selector import matches_selector
 from hivemind.cli.main import cli
-from hivemind.cli.synonyms import canonicalise
+from hivemind.cli.synonyms import resolve_synonyms
 from hivemind.cli.templates.list_view import ListView
 from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
@@ -54,7 +54,7 @@ __all__ = ["bridge", "hivemind", "world"]
     ],
 )
 def test_synonyms(typed: str, meant: str) -> None:
-    assert canonicalise(cli, typed.split()) == meant.split()
+    assert resolve_synonyms(cli, typed.split()) == meant.split()
 
 
 @pytest.mark.parametrize(
@@ -361,7 +361,7 @@ def test_every_meaning_and_answer_names_commands_that_exist() -> None:
         named += [command.split()[1:] for command in re.findall(r"`(hivemind [^`]+)`", answer)]
     for words in named:
         command: click.Command = cli
-        for word in canonicalise(cli, words):
+        for word in resolve_synonyms(cli, words):
             if not isinstance(command, click.Group) or word.startswith("-"):
                 break
             assert word in command.commands, words

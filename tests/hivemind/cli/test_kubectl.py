@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from hivemind.cli.compat.kubectl import split_by_kind
-from hivemind.terminal.json_path import fill_template, make_cells
+from hivemind.cli.compat.kubectl import split_command_by_kind
+from hivemind.terminal.json_path import evaluate_custom_columns, render_jsonpath
 from hivemind.terminal.remarks import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
@@ -51,7 +51,7 @@ _PODS = {"items": [_POD, {**_POD, "name": "web-2", "status": "failed"}]}
     ],
 )
 def test_templates(template: str, data: Any, expected: str) -> None:
-    assert fill_template(template, data) == expected
+    assert render_jsonpath(template, data) == expected
 
 
 @pytest.mark.parametrize(
@@ -68,14 +68,14 @@ def test_templates(template: str, data: Any, expected: str) -> None:
 )
 def test_refused_templates(template: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        fill_template(template, _PODS)
+        render_jsonpath(template, _PODS)
 
 
 def test_columns() -> None:
     columns = "NAME:.metadata.name,IMAGES:.spec.containers[*].image"
-    assert make_cells(columns, [_POD]) == [{"NAME": "web-1", "IMAGES": "nginx:2"}]
+    assert evaluate_custom_columns(columns, [_POD]) == [{"NAME": "web-1", "IMAGES": "nginx:2"}]
     with pytest.raises(ValueError, match="HEADER:PATH"):
-        make_cells("NAME", [_POD])
+        evaluate_custom_columns("NAME", [_POD])
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_columns() -> None:
 )
 def test_commands_by_kind(typed: str, commands: list[str]) -> None:
     kinds = ("deploy", "deployments", "job", "pod", "svc")
-    assert split_by_kind(typed.split(), kinds.__contains__) == [command.split() for command in commands]
+    assert split_command_by_kind(typed.split(), kinds.__contains__) == [command.split() for command in commands]
 
 
 async def test_several_kinds(world: Any, hivemind: Hivemind) -> None:

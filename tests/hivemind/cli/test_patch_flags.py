@@ -9,7 +9,7 @@ import pytest
 
 from hivemind.cli.commands.apps.update import update
 from hivemind.cli.commands.stacks.fields import set_fields
-from hivemind.cli.specs.patch_flags import make_change
+from hivemind.cli.specs.patch_flags import make_service_change
 
 CURRENT = {
     "health_check": {"tcp": {"port": 80}, "retries": 9},
@@ -22,7 +22,9 @@ _OF_THE_COMMAND = ("name", "stack", "detach", "timeout", "server", "token", "con
 
 def read(flags):
     options = set_fields.make_context("set", ["web", *shlex.split(flags)]).params
-    return make_change(CURRENT, **{name: value for name, value in options.items() if name not in _OF_THE_COMMAND})
+    return make_service_change(
+        CURRENT, **{name: value for name, value in options.items() if name not in _OF_THE_COMMAND}
+    )
 
 
 def test_set_has_the_flags_of_app_update():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.model.preview import DEFAULT_QUOTAS, PreviewSettings
-from consensus.queries.stacks.previews import find_settings
+from consensus.queries.stacks.previews import find_preview_settings
 from tests.api.conftest import Client
 from tests.api.test_previews import Shop, github
 from tests.hivemind.cli import test_git_stacks
@@ -26,7 +26,7 @@ async def test_flags_overlay_the_settings_and_a_deploy_keeps_them(world, hivemin
     assert not shop.state.pipeline_runs, "production is not deployed"
     await run("deploy", "shop", "-d", "--variable", "KEY=other")
     quotas = replace(DEFAULT_QUOTAS, cpu_limit=1, max_containers=None)
-    assert find_settings(shop.state, "shop") == PreviewSettings(
+    assert find_preview_settings(shop.state, "shop") == PreviewSettings(
         domain="preview.example.com", isolated=False, limit=2, variables={"B": "2"}, quotas=quotas
     )
 
@@ -38,5 +38,5 @@ async def test_flags_overlay_the_settings_and_a_deploy_keeps_them(world, hivemin
     assert await shop.list_statuses() == {7: "ended"}
 
     await run("previews", "disable", "shop")
-    assert find_settings(shop.state, "shop") is None
+    assert find_preview_settings(shop.state, "shop") is None
     assert "--domain is required" in (await hivemind("stack", "previews", "enable", "shop")).stderr

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from hivemind.cli.commands.images.image import sum_pulls
-from hivemind.progress.rollout_progress import follow
+from hivemind.cli.commands.images.image import sum_pull_progress
+from hivemind.progress.rollout_progress import poll_deployment
 from hivemind.terminal.progress import show_bar
 
 _LONG = "step 1/3: Deploying new containers: 0 of 1 new replicas ready"
@@ -42,13 +42,13 @@ class _Waiting:
 async def test_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = _Waiting()
     with show_bar("starting") as progress:
-        assert (await follow(client, "d1", 60.0, progress))["status"] == "completed"
+        assert (await poll_deployment(client, "d1", 60.0, progress))["status"] == "completed"
     assert "; `hivemind deployment promote d1` continues\n" in capsys.readouterr().err
 
 
 def test_a_pull_that_has_ended_still_counts() -> None:
     first, second = ({"node_id": node, "image": "web:1", "current": 10, "total": 50} for node in ("n1", "n2"))
     sizes: dict[tuple[str, str], int] = {}
-    assert sum_pulls([first, second], sizes) == (20, 100)
-    assert sum_pulls([second], sizes) == (60, 100)
-    assert sum_pulls([], sizes) == (100, 100)
+    assert sum_pull_progress([first, second], sizes) == (20, 100)
+    assert sum_pull_progress([second], sizes) == (60, 100)
+    assert sum_pull_progress([], sizes) == (100, 100)

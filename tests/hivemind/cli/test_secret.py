@@ -8,7 +8,7 @@ import click
 import pytest
 
 from hivemind.cli.commands.config.secret import _map_secret_names
-from hivemind.cli.inputs.data_source import encode_field, read_secret
+from hivemind.cli.inputs.data_source import encode_data_field, read_secret
 
 
 @pytest.mark.parametrize(
@@ -33,8 +33,8 @@ def test_only_the_newline_of_a_single_line_is_removed_and_that_is_said(
 
 
 def test_bytes_that_are_no_text_are_sent_in_base64() -> None:
-    assert encode_field("value", "ä".encode()) == {"value": "ä"}
-    assert encode_field("value", b"\xff") == {"value": "/w==", "encoding": "base64"}
+    assert encode_data_field("value", "ä".encode()) == {"value": "ä"}
+    assert encode_data_field("value", b"\xff") == {"value": "/w==", "encoding": "base64"}
 
 
 def test_variables_become_names_of_secrets() -> None:

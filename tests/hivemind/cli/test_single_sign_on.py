@@ -11,7 +11,7 @@ import httpx2
 import pytest
 
 from hivemind.cli.commands.access import single_sign_on
-from hivemind.cli.commands.access.single_sign_on import can_open_browser, sign_on
+from hivemind.cli.commands.access.single_sign_on import can_open_browser, run_sso_login
 
 ANSWER = "provider=company&code=c%2Bde&state=ours"
 FINISH = {"provider": "company", "flow": "sealed", "code": "c+de", "state": "ours", "iss": None}
@@ -43,23 +43,23 @@ def test_the_port_waits_for_the_answer_to_its_own_login(monkeypatch: pytest.Monk
                 browser.get(url + path)
 
     monkeypatch.setattr(webbrowser, "open", browse)
-    assert sign_on(FakeSession("company"), None, has_browser=True) == FINISH
+    assert run_sso_login(FakeSession("company"), None, has_browser=True) == FINISH
 
 
 def test_the_wait_for_the_browser_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webbrowser, "open", lambda url: False)
     monkeypatch.setattr(single_sign_on, "WAIT_S", 0.0)
     with pytest.raises(click.ClickException, match="no login within"):
-        sign_on(FakeSession("company"), None, has_browser=True)
+        run_sso_login(FakeSession("company"), None, has_browser=True)
 
 
 def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
     texts = iter((f" {ANSWER} ", "code=c", "state=ours&error=access_denied"))
     monkeypatch.setattr(click, "prompt", lambda *arguments, **options: next(texts))
-    assert sign_on(FakeSession("company", "other"), "company", has_browser=False) == FINISH
+    assert run_sso_login(FakeSession("company", "other"), "company", has_browser=False) == FINISH
     for expected in ("expected the full text", "rejected the login: 'access_denied'"):
         with pytest.raises(click.ClickException, match=expected):
-            sign_on(FakeSession("company"), None, has_browser=False)
+            run_sso_login(FakeSession("company"), None, has_browser=False)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_the_provider_must_be_clear(providers: tuple[str, ...], wanted: str | None, expected: str) -> None:
     with pytest.raises(click.ClickException, match=expected):
-        sign_on(FakeSession(*providers), wanted, has_browser=False)
+        run_sso_login(FakeSession(*providers), wanted, has_browser=False)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import yaml
 from hypothesis import given, reject, settings
 from hypothesis import strategies as st
 
-from api.deploy_engine.decrypted import DecryptedValue, name_variables
+from api.deploy_engine.decrypted import DecryptedValue, assign_variable_names
 from api.formats import go_yaml
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
@@ -207,6 +207,7 @@ def test_one_name_in_several_files_or_releases_is_several_variables():
     """Otherwise the deploy of one would change the password of another."""
     scopes = [(".env", ""), ("a.env", ""), ("b.env", ""), (".env", "a-b"), (".env", "a.b")]
     names = [
-        name_variables([DecryptedValue(name="KEY", value="secret", file=file)], release) for file, release in scopes
+        assign_variable_names([DecryptedValue(name="KEY", value="secret", file=file)], release)
+        for file, release in scopes
     ]
     assert len({name for each in names for name in each}) == len(scopes)

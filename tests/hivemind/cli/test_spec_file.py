@@ -12,7 +12,7 @@ import pytest
 
 from api.routes.resource_types import MODULES
 from hivemind.cli.inputs.spec_file import _FIELDS_ACCEPTING_OFF, read_body
-from hivemind.cli.specs.route_forms import add_domains
+from hivemind.cli.specs.route_forms import apply_domain_flags
 from hivemind.cli.specs.short_forms import expand_short_forms
 
 NUMBERS = """\
@@ -158,7 +158,7 @@ def test_a_domain_keeps_the_other_settings_of_its_route() -> None:
         "routes": [{"domain": "a.example", "sticky": True}, {"domain": "b.example"}],
         "ports": [{"container_port": 80}],
     }
-    add_domains(body, ["https://a.example=8080"])
+    apply_domain_flags(body, ["https://a.example=8080"])
     assert body == {
         "routes": [{"domain": "a.example", "sticky": True, "port": 8080, "tls": "auto"}],
         "ports": [{"container_port": 80}, {"container_port": 8080}],

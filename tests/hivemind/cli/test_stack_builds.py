@@ -26,9 +26,9 @@ def test_a_plan_shows_no_digest_for_an_image_that_is_not_built(tmp_path: Path) -
     (tmp_path / "compose.yaml").write_text("services: {web: {build: {dockerfile_inline: FROM scratch}}}")
     project = load([tmp_path / "compose.yaml"], name="shop")
     with ExitStack() as clones:
-        image = builds.add_images(project, builds.list_builds(project, clones, print_event)).document["services"][
-            "web"
-        ]["image"]
+        image = builds.replace_builds_with_images(project, builds.list_builds(project, clones, print_event)).document[
+            "services"
+        ]["web"]["image"]
     fields = [{"field": "image", "old": "shop-web", "new": image}, {"field": "user", "old": "1", "new": None}]
     builds.mark_unbuilt_images({"objects": [{"fields": fields}, {}]})
     assert [field["new"] for field in fields] == ["shop-web (to be built)", None]
@@ -62,7 +62,7 @@ class Builder:
                 load([self.folder / "compose.yaml"], name="shop"), clones, print_event, only, args
             )
             pending = list(builds.find_outdated(session, found, again=again))
-            builds.build_all(session, pending, print_event)
+            builds.build_images(session, pending, print_event)
         return [build.service for build in pending]
 
 

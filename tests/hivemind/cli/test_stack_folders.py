@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
-from api.formats.compose.loader.loading import Folder, Project
-from hivemind.deploying.compose_files import list_default_files
+from api.formats.compose.loader.loading import Project, VolumeFolder
+from hivemind.deploying.compose_files import find_default_compose_files
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.folders import fill_volumes
 from hivemind.progress.events import print_event
@@ -54,7 +54,9 @@ def project(tmp_path: Path) -> Project:
         (tmp_path / name / "sub/file").write_text(name * 3_000_000)
     mounts = [{"type": "volume", "source": name, "target": f"/{name}"} for name in ("old", "a", "b")]
     document = {"services": {"web": {"volumes": mounts}}}
-    return Project(name="shop", document=document, folders={"a": Folder(tmp_path / "a"), "b": Folder(tmp_path / "b")})
+    return Project(
+        name="shop", document=document, folders={"a": VolumeFolder(tmp_path / "a"), "b": VolumeFolder(tmp_path / "b")}
+    )
 
 
 async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
@@ -73,7 +75,7 @@ async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
 async def test_an_empty_folder_is_copied_for_the_user_who_owns_it(tmp_path: Path, user: str, filled: set[str]) -> None:
     os.chown(tmp_path, owner := os.getuid() or 1000, -1)
     web = {"user": user.format(owner), "volumes": [{"type": "volume", "source": "a", "target": "/a"}]}
-    project = Project(name="shop", document={"services": {"web": web}}, folders={"a": Folder(tmp_path)})
+    project = Project(name="shop", document={"services": {"web": web}}, folders={"a": VolumeFolder(tmp_path)})
     assert await fill_volumes(FakeClient(), project, {}, print_event) == filled
 
 
@@ -106,7 +108,7 @@ def test_the_files_of_a_project_are_found_as_by_docker_compose(tmp_path: Path, m
     for name in ("compose.yaml", "compose.override.yaml"):
         (tmp_path / name).write_text("services: {}")
     monkeypatch.chdir(tmp_path / "sub")
-    assert list_default_files({}) == [tmp_path / "compose.yaml", tmp_path / "compose.override.yaml"]
+    assert find_default_compose_files({}) == [tmp_path / "compose.yaml", tmp_path / "compose.override.yaml"]
     (tmp_path / "sub/.env").write_text("COMPOSE_FILE=a.yaml:b.yaml")
-    assert list_default_files({}) == [Path("a.yaml"), Path("b.yaml")]
-    assert list_default_files({"COMPOSE_FILE": "c.yaml"}) == [Path("c.yaml")]
+    assert find_default_compose_files({}) == [Path("a.yaml"), Path("b.yaml")]
+    assert find_default_compose_files({"COMPOSE_FILE": "c.yaml"}) == [Path("c.yaml")]

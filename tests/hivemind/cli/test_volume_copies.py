@@ -30,7 +30,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import DumpLoad
 from consensus.queries.alerts import raise_alert
 from hivemind.cli.main import cli
-from hivemind.cli.output.replication import describe_failover, list_copy_notes
+from hivemind.cli.output.replication import describe_failover, list_replication_notes
 from hivemind.progress import polling, replication
 from hivemind.terminal.remarks import ExitCode
 from tests.api.copied_volumes import CopyWorld
@@ -77,7 +77,7 @@ async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any,
     assert ["copied_with", "wal"] in lines
     assert "not automatic: failover is set to manual" in details
     rows = json.loads((await hivemind("volume", "ls", "-o", "json")).stdout)
-    assert [note.partition(": failover")[0] for note in list_copy_notes(rows)] == [
+    assert [note.partition(": failover")[0] for note in list_replication_notes(rows)] == [
         f"{name}: does not fail over automatically" for name in ("data", "wal")
     ]
 
@@ -184,7 +184,7 @@ async def test_a_drain_waits_until_the_apps_answer_again(world: Any, hivemind: A
 
 async def test_a_move_waits_for_the_restore_of_a_dump(world: Any, hivemind: Any) -> None:
     await world.copy("data")
-    name = world.name_copy("data").engine_name
+    name = world.choose_copy_name("data").engine_name
     await world.do(RenewCopy("data", "node-1", name, DumpLoad(backup="nightly-1", app="db", preset="postgres")))
     await world.do(BeginHandover("data", "node-2"))
     group = world.find_group("data")

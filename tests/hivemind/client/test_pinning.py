@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.model.http_route import valid_domain, wildcard_of
+from consensus.model.http_route import validate_domain, wildcard_of
 from hivemind.client import Client, ClientError, SyncClient, UntrustedServer, fetch_ca, pinning
 from hivemind.client.events import follow
 from hivemind.client.exec import open_exec, open_port
@@ -123,7 +123,7 @@ def test_the_installer_pins_by_the_token_or_the_script(tmp_path: Path) -> None:
 @pytest.mark.parametrize("domain", [pinning.API_NAME, wildcard_of(pinning.API_NAME)])
 def test_no_app_can_have_the_name_of_the_api(domain: str) -> None:
     with pytest.raises(ValueError, match="expected a domain"):
-        valid_domain(domain)
+        validate_domain(domain)
 
 
 @pytest.mark.parametrize(

@@ -277,6 +277,6 @@ async def test_the_newest_debian_for_the_processor_with_disks_that_end_with_it()
 def test_keys_as_people_keep_them(text: str, expected: aws.AwsKey | None) -> None:
     if expected is None:
         with pytest.raises(ValueError, match="expected ACCESS_KEY_ID:SECRET"):
-            aws.read_key(text)
+            aws.parse_aws_key(text)
     else:
-        assert aws.read_key(text) == expected
+        assert aws.parse_aws_key(text) == expected

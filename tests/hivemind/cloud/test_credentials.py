@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from api.interfaces.cloud_instance import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.aws import AwsKey
-from hivemind.cloud.credentials import ExpiringCache, GoogleKey, MachineRole, google_token
-from hivemind.cloud.drivers import Drivers
+from hivemind.cloud.credentials import ExpiringCache, GoogleKey, InstanceRoleClient, google_token
+from hivemind.cloud.drivers import DriverCache
 from hivemind.cloud.error_translation import ErrorTranslatingDriver
 from runtime.user_urls import UserUrls
 from tests.hivemind.cloud.servers import URL, Server, served
@@ -54,8 +54,8 @@ def own_server() -> Iterator[tuple[str, list[str]]]:
         yield url, asked
 
 
-def drivers(secret: str = "", metadata_url: str | None = None) -> Drivers:
-    return Drivers(
+def drivers(secret: str = "", metadata_url: str | None = None) -> DriverCache:
+    return DriverCache(
         UserUrls([ip_network("127.0.0.0/8")]),
         secret=lambda name: secret.encode(),
         metadata_url=metadata_url,
@@ -112,13 +112,13 @@ async def test_metadata_servers_of_google_and_azure() -> None:
         }
     )
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(server)) as client:
-        role = MachineRole(client, URL)
+        role = InstanceRoleClient(client, URL)
         assert await role.google_token() == ("t", 3599)
-        assert await role.google_project() == "my-project"
+        assert await role.fetch_google_project() == "my-project"
         assert await role.azure_token("https://management.azure.com/") == ("t", 3599)
-        assert await role.azure_subscription() == "s"
+        assert await role.fetch_azure_subscription() == "s"
         with pytest.raises(CloudRefusal, match="the leader's machine has no role"):
-            await role.aws_key()
+            await role.fetch_aws_key()
 
 
 async def test_a_service_account_signs_its_request() -> None:

@@ -23,7 +23,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.queries.nodes.machine_progress import make_stage_report
 from consensus.queries.nodes.machine_request import JOIN_WITHIN_S, make_machine_request
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.cloud.driver import BrokenMachine, InstanceRequest
 from hivemind.cloud.machines import CloudMachines
 from hivemind.cloud.pools.scale_down import describe_data_at_risk
@@ -56,9 +56,9 @@ class World:
     def now_s(self) -> float:
         return BEGIN_S + trio.current_time()
 
-    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         await trio.lowlevel.checkpoint()
-        return Committed(self.feed.fsm.index, self.feed(command, time_s=self.now_s()))
+        return CommittedCommand(self.feed.fsm.index, self.feed(command, time_s=self.now_s()))
 
     # -- the provider
 

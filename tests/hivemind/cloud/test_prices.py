@@ -18,7 +18,7 @@ from api.interfaces.cloud_instance import InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws_prices, azure_prices
 from hivemind.cloud.aws import AwsKey, endpoint, make_signer
-from hivemind.cloud.drivers import Drivers
+from hivemind.cloud.drivers import DriverCache
 from hivemind.cloud.prices import CACHE_TTL_S, FETCH_TIMEOUT_S, PRICE_WAIT_S, RETRY_S, Price, PriceList, Prices
 from runtime.user_urls import UserUrls
 from tests.hivemind.cloud.servers import URL, Server, served
@@ -62,7 +62,7 @@ async def test_prices_of_aws() -> None:
     async def key() -> AwsKey:
         return AwsKey("id", "secret")
 
-    region = aws_prices.api_region("eu-west-1")
+    region = aws_prices.choose_pricing_region("eu-west-1")
     async with Server({"POST /": products}).api(aws_prices.parse_fault, make_signer(region, key, "pricing")) as api:
         found = await aws_prices.Ec2Prices("eu-west-1", f"{URL}/", api).fetch()
     expected = {"t3.micro": 0.0114, "m5.large": 0.107, "m5.metal": 5.136}
@@ -82,7 +82,7 @@ async def test_prices_of_aws() -> None:
 )
 def test_aws_has_the_api_in_few_regions(region: str, url: str) -> None:
     provider = CloudProvider(name="aws", provider_type="aws", region=region)
-    assert endpoint(provider, "api.pricing", aws_prices.api_region(region)) == url
+    assert endpoint(provider, "api.pricing", aws_prices.choose_pricing_region(region)) == url
 
 
 def item(name: str, price: float, **more: Any) -> dict[str, Any]:
@@ -197,8 +197,8 @@ async def nursery(autojump_clock: trio.testing.MockClock) -> AsyncIterator[trio.
 
 
 @asynccontextmanager
-async def drivers(secret: str) -> AsyncIterator[Drivers]:
-    made = Drivers(
+async def drivers(secret: str) -> AsyncIterator[DriverCache]:
+    made = DriverCache(
         UserUrls([ip_network("127.0.0.0/8")]),
         secret=lambda name: secret.encode(),
         metadata_url=None,

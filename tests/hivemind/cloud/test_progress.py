@@ -41,7 +41,7 @@ PUBLIC = "5.75.1.2"
     ],
 )
 def test_the_advertised_address(own: str, seen: str, default: str, expected: str) -> None:
-    assert progress.choose_address(own=own, seen=seen, default=default) == expected
+    assert progress.choose_advertise_address(own=own, seen=seen, default=default) == expected
 
 
 @pytest.mark.slow
@@ -58,7 +58,7 @@ def test_the_script_reports_each_stage_and_passes_the_address_on(
         served(nodes[1], "127.0.0.3") as second,
         served(nodes[2], "127.0.0.4") as third,
     ):
-        text = user_data.join_script(token=TOKEN, servers=(first, second, third), members=("a:1",), within_s=600)
+        text = user_data.make_join_script(token=TOKEN, servers=(first, second, third), members=("a:1",), within_s=600)
         file = tmp_path / "join.sh"
         file.write_text(text.replace("/etc/systemd", str(tmp_path)))
         environment = {"PATH": os.environ["PATH"], "TMPDIR": str(tmp_path)}

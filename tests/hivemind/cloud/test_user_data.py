@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hivemind.cloud.user_data import cloud_config, join_script
+from hivemind.cloud.user_data import make_cloud_init_config, make_join_script
 
-SCRIPT = join_script(
+SCRIPT = make_join_script(
     token="hm1.abc.def",
     servers=("http://10.0.0.1:4483", "http://[fd00::1]:4483"),
     members=("10.0.0.1:7946", "[fd00::1]:7946"),
@@ -22,7 +22,7 @@ SCRIPT = join_script(
 
 def test_it_has_the_script_and_fits_every_provider(tmp_path: Path) -> None:
     """EC2 takes 16 KiB, which its driver compresses, and Hetzner 32 KiB. The others take more."""
-    text = cloud_config(SCRIPT)
+    text = make_cloud_init_config(SCRIPT)
     assert len(gzip.compress(text.encode())) < 16 * 1024
     assert len(text) < 32 * 1024
     content = yaml.safe_load(text)
@@ -37,7 +37,7 @@ def test_it_has_the_script_and_fits_every_provider(tmp_path: Path) -> None:
 @pytest.mark.needs("cloud-init")
 def test_cloud_init_accepts_it(tmp_path: Path) -> None:
     file = tmp_path / "user-data"
-    file.write_text(cloud_config(SCRIPT))
+    file.write_text(make_cloud_init_config(SCRIPT))
     done = subprocess.run(["cloud-init", "schema", "--config-file", file], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "Valid" in done.stdout

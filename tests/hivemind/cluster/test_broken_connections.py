@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.node import NodeStatus
 from consensus.model.task import NETWORK_HOLDER, TaskState
-from hivemind.cluster.broken_connections import ConnectionResetter, reset_replaced_writers
+from hivemind.cluster.broken_connections import ConnectionResetter, reset_old_writer_connections
 from runtime.tasks.status import interrupted
 from tests.consensus.making import running, spec
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
@@ -162,7 +162,7 @@ async def test_a_node_resets_the_clients_of_its_own_replaced_writers(node_id, re
         found.update(str(each.network_address) for each in subnets)
         return 0
 
-    await reset_replaced_writers(cluster.fsm, node_id, note)
+    await reset_old_writer_connections(cluster.fsm, node_id, note)
     assert found == reset
 
 

@@ -18,7 +18,7 @@ from hivemind.cluster.forwarding import (
     SERVICE,
     ProposalForwarder,
 )
-from hivemind.peer.messages import plain_copy
+from hivemind.peer.messages import copy_via_msgpack
 from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 
 
@@ -35,7 +35,7 @@ class FakeRaft:
     def leader_id(self) -> str | None:
         return self.leadership.leader_id
 
-    async def wait_leadership(self, seen: Leadership) -> Leadership:
+    async def wait_leadership_change(self, seen: Leadership) -> Leadership:
         while self.leadership == seen:
             await self.news.wait()
         return self.leadership
@@ -54,7 +54,7 @@ class FakeRaft:
             raise failure
         self.proposed.append(entry)
 
-    async def propose_each(self, entries: list[bytes], *, timeout_s: float) -> list[Exception | None]:
+    async def propose_batch(self, entries: list[bytes], *, timeout_s: float) -> list[Exception | None]:
         if not self.leadership.is_leader:
             raise NotLeader(self.leader_id)
         failures = [self.failures.pop(0) if self.failures else None for _ in entries]
@@ -202,7 +202,7 @@ class Leader:
             await trio.sleep(1)
             if service not in self.handlers:
                 raise PeerRefusal("unknown_service", "no")
-            return plain_copy(await self.handlers[service]("n1", plain_copy(body)))
+            return copy_via_msgpack(await self.handlers[service]("n1", copy_via_msgpack(body)))
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=True)
 
     async def submit(self, entry: bytes, timeout_s: float = 5.0) -> None:

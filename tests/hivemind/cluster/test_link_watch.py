@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hivemind.cluster.link_watch import should_move
+from hivemind.cluster.link_watch import should_transfer_leadership
 
 
 @pytest.mark.parametrize(
@@ -23,5 +23,8 @@ def test_a_move_waits_for_backups_unless_a_lease_depends_on_it(link, work, write
     row = SimpleNamespace(running=work == "backup", tests=SimpleNamespace(namespace="test" * (work == "restore test")))
     group = SimpleNamespace(writer=writer, fence="armed")
     assert (
-        should_move(SimpleNamespace(stack_backups={"shop": row}, volume_groups={"data": group}), "a", [link]) is moves
+        should_transfer_leadership(
+            SimpleNamespace(stack_backups={"shop": row}, volume_groups={"data": group}), "a", [link]
+        )
+        is moves
     )

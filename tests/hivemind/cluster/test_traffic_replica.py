@@ -13,10 +13,10 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.broken_connections import ConnectionResetter
-from hivemind.cluster.gossip_meta import GossipMeta, Intent, pack
+from hivemind.cluster.gossip_meta import DaemonIntent, GossipMeta, pack
 from hivemind.cluster.lost_machines import LostMachines
 from hivemind.cluster.silent_nodes import SETTLE_S, SilentNodes
-from hivemind.cluster.traffic_replica import POLL_S, TrafficReplica, with_observations
+from hivemind.cluster.traffic_replica import POLL_S, RoutingStateView, apply_local_observations
 from membership import Member, MemberState
 from tests.consensus.making import Feed, facts, spec
 
@@ -51,8 +51,12 @@ def endpoints(state: State) -> set[str | None]:
 
 def test_replicas_on_silent_nodes_get_traffic_only_if_there_are_no_others() -> None:
     feed, reports = two_nodes()
-    assert endpoints(with_observations(feed.state, "a", reports, {"a"})) == {"10.0.1.9", "10.0.2.3"}
-    assert endpoints(with_observations(feed.state, "a", reports, {"a", "b"})) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
+    assert endpoints(apply_local_observations(feed.state, "a", reports, {"a"})) == {"10.0.1.9", "10.0.2.3"}
+    assert endpoints(apply_local_observations(feed.state, "a", reports, {"a", "b"})) == {
+        "10.0.1.9",
+        "10.0.2.2",
+        "10.0.2.3",
+    }
 
 
 class Gossip:
@@ -65,7 +69,7 @@ class Gossip:
     async def changed(self) -> None:
         await self._changed.wait()
 
-    async def tell(self, state: MemberState, intent: Intent = Intent.NONE, boot_id: str = "1") -> None:
+    async def tell(self, state: MemberState, intent: DaemonIntent = DaemonIntent.NONE, boot_id: str = "1") -> None:
         meta, now_s = pack(GossipMeta(boot_id=boot_id, intent=intent)), trio.current_time()
         self.members["b"] = Member("b", "10.9.0.2", 7946, 1, state, meta, 1, now_s)
         self._changed.set()
@@ -75,10 +79,10 @@ class Gossip:
 
 def mirrored(
     fsm: StateMachine, reports: dict[str, c.TaskReport], has_leader: trio.Event, gossip: Gossip | None = None
-) -> TrafficReplica:
+) -> RoutingStateView:
     known = gossip or Gossip()
     silent = SilentNodes(fsm, lambda: known.members, known.changed, restart_grace_s=60)
-    return TrafficReplica(
+    return RoutingStateView(
         fsm, "a", unreported=lambda: reports, heard=set, silent=silent, caught_up=has_leader.wait, alone_after_s=60
     )
 
@@ -86,7 +90,7 @@ def mirrored(
 async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
     (feed, reports), has_leader, touched = two_nodes(), trio.Event(), set()
     traffic = mirrored(feed.fsm, reports, has_leader)
-    traffic.on_touch(touched.update)
+    traffic.add_app_change_listener(touched.update)
     has_leader.set()
     nursery.start_soon(traffic.run)
     await trio.sleep(120)
@@ -115,7 +119,7 @@ async def test_observations_count_until_the_leader_has_them(autojump_clock, nurs
 ALL, WITHOUT_B = {"10.0.1.2", "10.0.2.2", "10.0.2.3"}, {"10.0.1.2", "10.0.2.3"}
 
 
-async def start_watching(nursery: trio.Nursery, *, floats: bool = True) -> tuple[Feed, Gossip, TrafficReplica]:
+async def start_watching(nursery: trio.Nursery, *, floats: bool = True) -> tuple[Feed, Gossip, RoutingStateView]:
     (feed, _), gossip, has_leader = two_nodes(), Gossip(), trio.Event()
     if floats:
         feed.accepted(c.CreateAddress(FloatingAddress(address="192.168.1.50")))
@@ -173,7 +177,7 @@ async def test_the_verdict_of_a_leader_ends_the_observation(autojump_clock, nurs
 
 async def test_a_restarting_daemon_keeps_its_traffic_for_the_grace(autojump_clock, nursery) -> None:
     _, gossip, traffic = await start_watching(nursery)
-    await gossip.tell(MemberState.DEAD, Intent.RESTARTING)
+    await gossip.tell(MemberState.DEAD, DaemonIntent.RESTARTING)
     await trio.sleep(58)
     assert endpoints(traffic.state) == ALL
     await trio.sleep(3)

@@ -126,7 +126,9 @@ async def test_all_sealed_values_and_all_nodes_change_to_the_new_key(nodes: Clus
         nursery.start_soon(second.rotation.run)
         await first.rotation.rotate()
         await same_key(first, second, other_than=old)
-        values = [value for row in sealed.list_rows(fsm.state) for value in sealed.list_values(row)]
+        values = [
+            value for row in sealed.list_rows_with_encryption(fsm.state) for value in sealed.list_encrypted_values(row)
+        ]
         assert len(values) == 7
         for value in values:
             unseal(value, first.key)

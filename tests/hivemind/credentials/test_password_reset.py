@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.log.errors import Unavailable
 from consensus.model.second_factor import Proof
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.password_reset import PasswordReset
 from runtime.peers.errors import PeerRefusal
@@ -21,9 +21,9 @@ from tests.consensus.making import ADMIN, CLUSTER, Feed
 
 async def reset(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
     class Proposer:
-        async def propose(self, command: Any, **_: Any) -> Committed:
+        async def propose(self, command: Any, **_: Any) -> CommittedCommand:
             feed.accepted(command)
-            return Committed(index=1, outcome=None)
+            return CommittedCommand(index=1, outcome=None)
 
     async def hash_password(password: str) -> str:
         return f"hash of {password}"

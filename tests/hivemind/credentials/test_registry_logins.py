@@ -10,7 +10,7 @@ from consensus.model.secret import Secret, SecretUnavailable
 from consensus.store.indexes import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.credentials.registry_logins import ClusterLogins
+from hivemind.credentials.registry_logins import RegistryCredentialResolver
 from runtime.engine.errors import LoginUnavailable
 from tests.consensus.making import CLUSTER
 
@@ -41,7 +41,7 @@ async def test_a_credential_helper(
         program = tmp_path / "docker-credential-ecr-login"
         program.write_text(f"#!/bin/sh\n{script}\n")
         program.chmod(0o755)
-    logins = ClusterLogins(State, _no_value, {HOST: "ecr-login"})
+    logins = RegistryCredentialResolver(State, _no_value, {HOST: "ecr-login"})
     assert await logins.login_for("nginx", "shop") is None
     if script is None or "Secret" not in script:
         with pytest.raises(LoginUnavailable, match=result):
@@ -75,7 +75,9 @@ async def test_a_secret_serves_its_namespace() -> None:
         _secret("shop", "ecr", HOST),
     ]
     state = rebuild_indexes(State(cluster=CLUSTER, secrets=Map({row.name: row for row in rows})))
-    logins = ClusterLogins(lambda: state, lambda _, name, version: f"{name}:{version}\n".encode(), {HOST: "none"})
+    logins = RegistryCredentialResolver(
+        lambda: state, lambda _, name, version: f"{name}:{version}\n".encode(), {HOST: "none"}
+    )
 
     async def found(image: str, namespace: str) -> tuple[str, str] | None:
         login = await logins.login_for(image, namespace)
@@ -87,7 +89,7 @@ async def test_a_secret_serves_its_namespace() -> None:
     assert await found("ghcr.io/other/web:1", "shop") == ("token", "shop/ghcr:2")
     assert await found("ghcr.io/other/web:1", "default") is None
     assert await found(IMAGE, "shop") == ("AWS", "ecr:2")
-    damaged = ClusterLogins(lambda: state, _no_value, {})
+    damaged = RegistryCredentialResolver(lambda: state, _no_value, {})
     with pytest.raises(
         LoginUnavailable, match=r"no credentials for docker.io: secret 'hub': it was sealed with another key"
     ):

@@ -50,5 +50,5 @@ async def test_a_certificate_is_renewed_after_two_thirds_of_its_lifetime(
     await wait_until_async(renewed, 10.0, "a renewed identity")
     kept = Identity.load(tmp_path)
     assert kept == keeper.identity
-    assert not kept.renew_due(now_s)
+    assert not kept.is_renewal_due(now_s)
     assert kept.certificate_pem != founding.identity.certificate_pem

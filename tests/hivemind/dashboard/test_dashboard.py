@@ -8,16 +8,16 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from api.catalog import all_routes, all_sockets
+from api.catalog import all_routes, list_websocket_routes
 from api.resources.route import RouteTable
-from hivemind.dashboard import static_files
+from hivemind.dashboard import load_static_files
 
-FILES = static_files()
+FILES = load_static_files()
 TEXTS = {path: file.body.decode() for path, file in FILES.items()}
 OWN = {path: text for path, text in TEXTS.items() if "/vendor/" not in path and not path.startswith("/assets/")}
 SCRIPTS = {path: text for path, text in OWN.items() if path.endswith(".js")}
 ROUTES = RouteTable(all_routes())
-OPERATIONS = {route.name for route in ROUTES.routes} | {socket.name for socket in all_sockets()}
+OPERATIONS = {route.name for route in ROUTES.routes} | {socket.name for socket in list_websocket_routes()}
 
 
 def test_nothing_comes_from_elsewhere_and_what_is_named_is_there() -> None:

@@ -19,7 +19,7 @@ from consensus.replica.proposer import LocalProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway
-from hivemind.exports.log_formats import encode_bulk
+from hivemind.exports.log_formats import encode_elasticsearch_bulk
 from hivemind.exports.log_lines import LogChunk
 from hivemind.exports.log_shipper import LogShipper
 from tests.consensus.making import ADMIN, CLUSTER
@@ -40,7 +40,7 @@ class Site:
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         if self.is_away:
             raise TargetAway("it is off")
-        rows: list[Any] = [json.loads(row) for row in encode_bulk(parts, "logs").splitlines()]
+        rows: list[Any] = [json.loads(row) for row in encode_elasticsearch_bulk(parts, "logs").splitlines()]
         for action, document in zip(rows[::2], rows[1::2], strict=True):
             self.documents.append((action["create"]["_id"], json.loads(document["message"])["id"]))
         return RejectedItems()

@@ -168,7 +168,7 @@ async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected
     async def send() -> RejectedItems:
         return read_partial_success(answer)
 
-    await delivery.insist(send, 3)
+    await delivery.send_with_retries(send, 3)
     status = delivery.status("http://otlp.example")
     assert (status.sent, status.dropped, status.state) == expected
     assert ("refuses" in status.message) == bool(status.dropped)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 
 from hivemind.exports import log_formats as formats
-from hivemind.exports.log_lines import LogChunk, LogOrigin, Position
+from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
 from runtime.container_access import LogLine
 
 ORIGIN = LogOrigin(node="node-1", container="web-0", id="t1", namespace="shop", app="web")
@@ -22,12 +22,15 @@ LINES = [
     LogLine("stderr", 1_750_000_000.25, b""),
     LogLine("stdout", 2e9, b"x"),
 ]
-PARTS = [LogChunk(ORIGIN, Position(0.0, 0), LINES), LogChunk(DAEMON, Position(2e9, 3), [LogLine("stderr", 2e9, b"{}")])]
+PARTS = [
+    LogChunk(ORIGIN, LogPosition(0.0, 0), LINES),
+    LogChunk(DAEMON, LogPosition(2e9, 3), [LogLine("stderr", 2e9, b"{}")]),
+]
 READ = TEXT.decode("utf-8", "replace")
 
 
 def test_elasticsearch_gets_a_document_with_a_lasting_id_for_each_line() -> None:
-    rows = [json.loads(row) for row in formats.encode_bulk(PARTS, "logs").splitlines()]
+    rows = [json.loads(row) for row in formats.encode_elasticsearch_bulk(PARTS, "logs").splitlines()]
     actions, documents = rows[::2], rows[1::2]
     assert [action["create"]["_id"] for action in actions] == [
         "t1-1750000000250000000-stdout-1",
@@ -60,8 +63,8 @@ def test_no_target_takes_a_line_for_the_repetition_of_another(first_s: float, wr
         follows_other = bool(lines) and lines[-1].stream != stream
         clocks_s[stream] += max(steps, follows_other) * math.ulp(clocks_s[stream])
         lines.append(LogLine(stream, clocks_s[stream], b"ok"))
-    parts = [LogChunk(ORIGIN, Position(0.0, 0), lines)]
-    actions = formats.encode_bulk(parts, "logs").splitlines()[::2]
+    parts = [LogChunk(ORIGIN, LogPosition(0.0, 0), lines)]
+    actions = formats.encode_elasticsearch_bulk(parts, "logs").splitlines()[::2]
     assert len(set(actions)) == len(lines)
     # Loki keeps one of the lines of a stream that have the same time and text.
     assert sum(len(set(each.values)) for each in formats.list_loki_streams(parts, "prod")) == len(lines)
@@ -95,7 +98,9 @@ def test_loki_gets_a_stream_for_each_container_and_output() -> None:
 
 @pytest.mark.parametrize("text", [b"x" * 600_000, b"\xff" * 200_000, "☃".encode() * 100_000], ids=len)
 def test_loki_gets_a_long_line_whole_in_several_entries(text: bytes) -> None:
-    (stream,) = formats.list_loki_streams([LogChunk(ORIGIN, Position(0.0, 0), [LogLine("stdout", 2e9, text)])], "prod")
+    (stream,) = formats.list_loki_streams(
+        [LogChunk(ORIGIN, LogPosition(0.0, 0), [LogLine("stdout", 2e9, text)])], "prod"
+    )
     times, pieces = zip(*stream.values, strict=True)
     assert "".join(pieces) == text.decode("utf-8", "replace")
     assert max(len(piece.encode()) for piece in pieces) <= formats.LOKI_LINE_BYTES
@@ -123,7 +128,7 @@ def test_otlp_has_the_fields_of_its_own_description() -> None:
 
 
 def test_syslog_messages_are_framed_by_their_length() -> None:
-    data = formats.frame_messages(formats.encode_syslog(PARTS, "prod"))
+    data = formats.frame_syslog_messages(formats.encode_syslog(PARTS, "prod"))
     messages = []
     while data:
         length, _, data = data.partition(b" ")
@@ -137,7 +142,7 @@ def test_syslog_messages_are_framed_by_their_length() -> None:
 
 def test_long_lines_become_several_syslog_messages() -> None:
     text = "x" + "ü☃" * 5000
-    part = LogChunk(ORIGIN, Position(0.0, 0), [LogLine("stdout", 2e9, text.encode())])
+    part = LogChunk(ORIGIN, LogPosition(0.0, 0), [LogLine("stdout", 2e9, text.encode())])
     messages = list(formats.encode_syslog([part], "prod"))
     assert len(messages) == 4
     assert max(map(len, messages)) <= formats.SYSLOG_BYTES

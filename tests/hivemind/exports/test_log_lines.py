@@ -35,8 +35,8 @@ def test_a_log_goes_on_after_any_position(steps: list[int], data: st.DataObject)
         batches = [resumed.unread(left[at : at + size]) for at in range(0, len(left), size)]
         new = [line for batch in batches for line in batch]
         assert new == lines[read:cut]
-        numbers = [(time_ns, number) for time_ns, number, _ in LogChunk(ORIGIN, position, new).numbered()]
-        assert numbers == [(time, n) for time, n, _ in LogChunk(ORIGIN, START, lines).numbered()][read:cut]
+        numbers = [(time_ns, number) for time_ns, number, _ in LogChunk(ORIGIN, position, new).enumerate_lines()]
+        assert numbers == [(time, n) for time, n, _ in LogChunk(ORIGIN, START, lines).enumerate_lines()][read:cut]
         for batch in batches:
             if batch:
                 position = position.after(batch)

@@ -14,7 +14,7 @@ import trio
 from hivemind.exports import syslog
 from hivemind.exports.delivery import TargetAway
 from hivemind.exports.log_lines import START, LogChunk, LogOrigin
-from hivemind.exports.syslog import Syslog
+from hivemind.exports.syslog import SyslogTarget
 from runtime.container_access import LogLine
 from tests.support.git_server import write_certificate
 
@@ -30,8 +30,8 @@ async def listener() -> AsyncIterator[trio.SocketListener]:
         yield made
 
 
-def _connect(listener: trio.SocketListener, kind: str = "tcp") -> aclosing[Syslog]:
-    return aclosing(Syslog(f"syslog+{kind}", "127.0.0.1", listener.socket.getsockname()[1], "logs"))
+def _connect(listener: trio.SocketListener, kind: str = "tcp") -> aclosing[SyslogTarget]:
+    return aclosing(SyslogTarget(f"syslog+{kind}", "127.0.0.1", listener.socket.getsockname()[1], "logs"))
 
 
 @pytest.mark.parametrize("kind", ["tcp", "tls"])
@@ -83,7 +83,7 @@ async def test_lines_that_are_still_in_this_machine_are_not_sent(
 async def test_lines_wait_while_nothing_has_the_udp_port() -> None:
     with trio.socket.socket(type=socket.SOCK_DGRAM) as server:
         await server.bind(("127.0.0.1", 0))
-        target = Syslog("syslog", "127.0.0.1", server.getsockname()[1], "logs")
+        target = SyslogTarget("syslog", "127.0.0.1", server.getsockname()[1], "logs")
         await target.send(_batch(b"one"))
         assert (await server.recv(1000)).endswith(b"one")
         # A socket that is connected to another peer takes no datagrams, and keeps the port from other programs.

@@ -15,7 +15,7 @@ from hivemind.lifecycle.bootstrap_election import (
     Refuse,
     SettingsMismatch,
     Wait,
-    decide,
+    decide_bootstrap_or_join,
 )
 from hivemind.peer.token import JoinToken
 
@@ -37,7 +37,7 @@ TOKEN = JoinToken("f" * 52, "0" * 64)
     ],
 )
 def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, expected) -> None:
-    assert decide(SEEDS, own, answers) == expected
+    assert decide_bootstrap_or_join(SEEDS, own, answers) == expected
 
 
 @pytest.mark.parametrize(
@@ -50,20 +50,20 @@ def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, ex
     ],
 )
 def test_the_reason_for_waiting_names_the_machines(own, answers, words) -> None:
-    decision = decide(SEEDS, own, answers)
+    decision = decide_bootstrap_or_join(SEEDS, own, answers)
     assert isinstance(decision, Wait)
     assert all(word in decision.reason for word in words), decision.reason
 
 
 @pytest.mark.parametrize("setting", ["cluster_secret", "join"])
 def test_a_machine_gives_up_when_most_others_have_other_settings(setting) -> None:
-    decision = decide(SEEDS, B, {A: SettingsMismatch(setting), C: SettingsMismatch(setting)})
+    decision = decide_bootstrap_or_join(SEEDS, B, {A: SettingsMismatch(setting), C: SettingsMismatch(setting)})
     assert isinstance(decision, Refuse)
     assert f"a:1 has another {setting}; c:1 has another {setting}" in decision.reason
 
 
 def test_one_machine_alone_founds() -> None:
-    assert decide([A], A, {}) == Bootstrap()
+    assert decide_bootstrap_or_join([A], A, {}) == Bootstrap()
 
 
 _EVENTS = st.lists(st.tuples(st.sampled_from(["start", "stop", "ask", "found, and crash first"]), st.integers(0, 4)))
@@ -83,7 +83,7 @@ def test_there_is_never_a_second_cluster_and_finally_one(machines, events, lost)
             if number != own:
                 here = number in up and not (losses and lost.random() < 0.3)
                 answers[seed] = (IsMember(cluster[number]) if number in cluster else HERE) if here else AWAY
-        decision = decide(seeds, seeds[own], answers)
+        decision = decide_bootstrap_or_join(seeds, seeds[own], answers)
         if crash:
             # Before its identity is on disk, a founder has changed nothing.
             up.discard(own)

@@ -9,10 +9,10 @@ import trio
 from consensus import commands as c
 from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.lifecycle import shutdown
 from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, LeaveHandler
-from hivemind.lifecycle.shutdown import Shutdown
+from hivemind.lifecycle.shutdown import ShutdownHandover
 from runtime.peers.errors import PeerRefusal
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 
@@ -21,7 +21,7 @@ def make_proposer(cluster):
     async def propose(command, timeout_s=10.0):
         await trio.lowlevel.checkpoint()
         outcome = cluster(command)
-        return Committed(cluster.fsm.index, outcome)
+        return CommittedCommand(cluster.fsm.index, outcome)
 
     return SimpleNamespace(propose=propose)
 
@@ -115,7 +115,7 @@ def make_shutdown(cluster, *, is_stopping=True, has_leader=True):
         assert is_stopping is not None, "systemd is asked without need"
         return is_stopping
 
-    return Shutdown("n1", cluster.fsm, make_proposer(cluster), has_leader=lambda: has_leader, is_final=ask)
+    return ShutdownHandover("n1", cluster.fsm, make_proposer(cluster), has_leader=lambda: has_leader, is_final=ask)
 
 
 async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_copy(autojump_clock):

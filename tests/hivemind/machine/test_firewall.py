@@ -27,8 +27,8 @@ from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.findings import Level
 from hivemind.machine.firewall import inspection
-from hivemind.machine.firewall.rules import Packet, find_blockers, parse_network
-from runtime.network.namespaces import in_new_network
+from hivemind.machine.firewall.rules import Packet, find_dropping_chains, parse_network
+from runtime.network.namespaces import run_in_new_netns
 from tests.runtime.network.conftest import own_network  # noqa: F401
 from tests.runtime.network.nft.kernel import _first_packet
 
@@ -57,7 +57,7 @@ def add_link(link="eth0", address=NODE):
 
 def examine(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("unused")):
     config = DaemonConfig(data_dir=data_dir, advertise=advertise, join=tuple((host, 7946) for host in join))
-    return inspection.examine(config, has_overlay=has_overlay)
+    return inspection.check_firewall(config, has_overlay=has_overlay)
 
 
 def summarise(found):
@@ -101,7 +101,7 @@ def arrives():
             marker.settimeout(60)
             return marker
 
-        marker = in_new_network(set_up)
+        marker = run_in_new_netns(set_up)
         sh(f"ip address add {NODE}/24 dev eth0; ip link set eth0 up; ip route add default dev eth0")
         receivers = {protocol: open_raw(protocol) for protocol in ("tcp", "udp")}
 
@@ -127,7 +127,7 @@ def compare(arrives, ports, context=""):
     for sender, protocol, port in product(SENDERS, ("tcp", "udp"), ports):
         source, destination = parse_network(sender), parse_network(NODE)
         packet = Packet(protocol=protocol, port=port, source=source, destination=destination, link="eth0")
-        doubts = [obstacle.doubt for obstacle in find_blockers(tables, packet)]
+        doubts = [obstacle.doubt for obstacle in find_dropping_chains(tables, packet)]
         verdicts.append("open" if not doubts else "doubt" if all(doubts) else "closed")
         assert verdicts[-1] in ("doubt", "open" if arrives(sender, protocol, port) else "closed"), (
             f"{packet}\n{context}"

@@ -35,7 +35,7 @@ def test_systemd_learns_that_the_daemon_runs(tmp_path: Path, monkeypatch: pytest
         manager.bind(str(tmp_path / "notify"))
         manager.settimeout(5)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        service_manager.started("waiting for\n10.0.0.1")
+        service_manager.notify_started("waiting for\n10.0.0.1")
         assert manager.recv(1000) == b"READY=1\nSTATUS=waiting for 10.0.0.1"
         service_manager.stopping()
         assert manager.recv(1000).startswith(b"STOPPING=1")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.manual.markdown import links
+from hivemind.manual.markdown import list_link_tokens
 from hivemind.manual.pages import INDEX, pages
 from tests.hivemind.manual.shell import PAGES, ROOT, blocks, parse_page
 
@@ -21,7 +21,7 @@ def anchors(page: Path) -> set[str]:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_links_lead_to_files_and_their_headings(page: Path) -> None:
     gone = []
-    for link in links(parse_page(page)):
+    for link in list_link_tokens(parse_page(page)):
         target, _, anchor = str(link.attrGet("href")).partition("#")
         file = page.parent / target if target else page
         if ":" not in target and not (file.exists() and (not anchor or anchor in anchors(file))):

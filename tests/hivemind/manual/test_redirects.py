@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.manual.markdown import parse_markdown, sections
+from hivemind.manual.markdown import parse_markdown, split_into_sections
 from hivemind.manual.pages import INDEX, pages, read_page, redirects
 from hivemind.manual.site import site
 
@@ -19,7 +19,9 @@ RELEASED = Path(__file__).with_name("released.txt").read_text().split()
 def addresses():
     texts = {INDEX: read_page(INDEX)} | {page.topic: page.text for page in pages()}
     return {
-        f"{topic}#{each.anchor}".rstrip("#") for topic, text in texts.items() for each in sections(parse_markdown(text))
+        f"{topic}#{each.anchor}".rstrip("#")
+        for topic, text in texts.items()
+        for each in split_into_sections(parse_markdown(text))
     }
 
 

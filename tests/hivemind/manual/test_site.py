@@ -8,11 +8,11 @@ from urllib.parse import urljoin
 
 import pytest
 
-from hivemind.dashboard import static_files
+from hivemind.dashboard import load_static_files
 from hivemind.manual.pages import pages, redirects
 from hivemind.manual.site import site
 
-ELSEWHERE = {"/", "/api/docs", *static_files()}
+ELSEWHERE = {"/", "/api/docs", *load_static_files()}
 
 
 @pytest.fixture(scope="module")

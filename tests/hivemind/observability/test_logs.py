@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import structlog
 
-from hivemind.observability.logs import LevelFilter, StderrLogger, rename_stack
+from hivemind.observability.logs import LevelFilter, StderrLogger, rename_stack_field
 
 
 def test_the_level_can_change() -> None:
@@ -35,5 +35,5 @@ def test_a_full_disk_raises_no_error_in_the_code_that_logs(tmp_path: Path) -> No
 
 def test_the_name_of_a_stack_stays_on_the_line_of_its_event() -> None:
     render = structlog.dev.ConsoleRenderer(colors=False, pad_event_to=0)
-    event = rename_stack(None, "info", {"event": "deploy_step_failed", "stack": "shop"})
+    event = rename_stack_field(None, "info", {"event": "deploy_step_failed", "stack": "shop"})
     assert render(None, "info", event) == "deploy_step_failed stack_name=shop"

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from hivemind.observability import loop_lag
-from hivemind.observability.loop_lag import BUCKETS_S, LoopLag
+from hivemind.observability.loop_lag import BUCKETS_S, LoopLagMonitor
 
 
 class Clocks:
@@ -35,7 +35,7 @@ def clocks(monkeypatch: pytest.MonkeyPatch) -> Clocks:
 
 
 def test_steps_count_from_begin_on_and_the_longest_is_named(clocks: Clocks) -> None:
-    lag = LoopLag()
+    lag = LoopLagMonitor()
 
     async def main() -> None:
         await clocks.hold(0.15)
@@ -52,7 +52,7 @@ def test_steps_count_from_begin_on_and_the_longest_is_named(clocks: Clocks) -> N
 
 
 def test_the_report_is_empty_before_begin(clocks: Clocks) -> None:
-    lag = LoopLag()
+    lag = LoopLagMonitor()
     trio.run(clocks.hold, 0.02, instruments=[lag])
     assert lag.report().longest_s == 0
     assert lag.report().longest_task == ""

@@ -21,7 +21,7 @@ async def plan(alert, now_s):
 async def test_a_repaired_replica_is_reported_for_a_minute():
     kind, message = AlertKind.VOLUME_DAMAGED, "the replica of volume shop/data on node b has unreadable files: photo"
     fields = {"severity": Severity.WARNING, "resource": "volume/data", "created_at_s": 100.0}
-    alert = Alert(id=kind.id_of("data@b"), kind=kind, subject="data@b", message=message, **fields)
+    alert = Alert(id=kind.get_lifecycle_id("data@b"), kind=kind, subject="data@b", message=message, **fields)
     (command,), due_at_s = await plan(alert, 101.0)
     assert isinstance(command, RaiseAlert)
     assert command.alert.message.endswith("was rebuilt or removed. Check that node's disk")

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from api.views.replication_progress import make_progress
+from api.views.replication_progress import make_replication_progress
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.copy_record import CopyName, is_pooled
@@ -17,12 +17,12 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
-from consensus.queries.apps.deadline import awaits_work
+from consensus.queries.apps.deadline import is_deadline_suspended
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import list_placed_users
+from consensus.queries.volumes.volume_groups import list_placed_group_tasks
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.plans import Plans
+from hivemind.orchestrator.plans import ReconcilerStages
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.groups import make_plan
 from tests.consensus.making import Feed, running, spec
@@ -42,7 +42,7 @@ class Cluster(Feed):
         super().__init__(**settings)
         for name in self.add_nodes(3, cpu=1.0):
             self.accepted(c.ReportPool(StoragePoolReport(node_id=name, kind="file")))
-        self._plans = Plans(None, OrchestratorConfig(), NodeMetrics, self.state)
+        self._plans = ReconcilerStages(None, OrchestratorConfig(), NodeMetrics, self.state)
 
     def create(self, name, *, node_id=None, **policy):
         volume = Volume(name=name, node_id=node_id, created_at_s=1.0)
@@ -56,7 +56,7 @@ class Cluster(Feed):
     def settle(self):
         for _ in range(30):
             before, wall_s = self.fsm.index, 1000.0 + self.fsm.index
-            self._plans.touched(set(self.state.apps))
+            self._plans.mark_apps_changed(set(self.state.apps))
             for stage in self._plans.stages(is_calm=True):
                 if (job := stage(self.state, wall_s, wall_s)) is not None:
                     self.accepted(*job.make())
@@ -83,7 +83,7 @@ class Cluster(Feed):
     def finish_moves(self):
         assert not self.stop_for_moves()
         for group in self.list_moving():
-            assert not list_placed_users(self.state, group)
+            assert not list_placed_group_tasks(self.state, group)
             names = {name: f"hivemind_pool-{name}-{self.fsm.index}" for name in group.volumes}
             self.accepted(c.FinishHandover(group.id, group.epoch, group.handover.since_s, names))
         self.settle()
@@ -121,7 +121,7 @@ def test_no_container_starts_before_its_volumes_are_in_the_pool(reason, is_fille
     cluster.settle()
     if is_filled:
         assert {(task.node_id, task.wait) for task in cluster.state.tasks.values()} == {(None, AwaitsMove("init"))}
-        assert awaits_work(cluster.state, cluster.state.apps["db"], []), "the copying uses up no deadline"
+        assert is_deadline_suspended(cluster.state, cluster.state.apps["db"], []), "the copying uses up no deadline"
         cluster.finish_moves()
     assert all(task.node_id for task in cluster.state.tasks.values())
     assert cluster.is_in_pool("init")
@@ -323,7 +323,7 @@ def test_an_update_repairs_a_replica_for_which_a_move_waits():
     cluster.accepted(c.CreateDeployment("db", Change(image="fixed"), execute=True))
     pool_volume(cluster, task.node_id)
     cluster.settle()
-    assert "has never been ready" in make_progress(cluster.state, cluster.state.volumes["data"], []).message
+    assert "has never been ready" in make_replication_progress(cluster.state, cluster.state.volumes["data"], []).message
     assert [cluster.state.resolve_spec(each).image for each in cluster.tasks("db") if each.node_id] == [
         "busybox",
         "fixed",

@@ -13,7 +13,7 @@ from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from consensus.model.volume import Volume
-from consensus.replica.events import History
+from consensus.replica.events import EventHistory
 from consensus.replica.fingerprint import Fingerprint
 from consensus.replica.restoring import restore_image
 from consensus.replica.snapshot import StateSnapshot
@@ -119,7 +119,7 @@ def test_what_ran_guarded_before_the_upgrade_stays_guarded():
 def test_what_ran_unguarded_in_an_older_backup_goes_on():
     feed = cluster(OFF, level=3)
     deploy(feed, "internal")
-    empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": History((), None)}
+    empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": EventHistory((), None)}
     backup = StateSnapshot(index=feed.fsm.index, state=feed.state, **empty)
     image = restore_image(backup, CLUSTER, admin=None, time_s=9.0)
     assert image.state.cluster.unguarded.keys() == {"shop/db"}

@@ -36,7 +36,7 @@ async def test_one_new_image_has_the_companions_looked_up_before_any_rollout() -
 
     proposer = SimpleNamespace(propose=propose)
     watcher = ImageWatcher(feed.fsm, proposer, None, resolve=resolve, compare=compare, scan=None, wall_s=lambda: 1010.0)
-    await watcher._process_app("app")
+    await watcher._check_or_update_app("app")
     state = feed.state
     assert {name for name, app in state.apps.items() if list_due_images(state, app)} == {"app", "migrate"}
     assert not state.deployments

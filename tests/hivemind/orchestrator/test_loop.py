@@ -14,10 +14,10 @@ from consensus.apply.app import MAX_TASKS_PER_COMMAND
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.task import Task
 from consensus.raft.errors import BarrierFailed, ChangeRefused
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.orchestrator.batches import TASKS_PER_COMMAND
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.deps import Deps
+from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.members import MemberState, MemberView
 from runtime.engine.base import CpuTime
@@ -39,13 +39,13 @@ class Door:
         self.errors: list[Exception] = []
         self.delay_s = 0.0
 
-    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         self.proposed.append(command)
         await trio.sleep(self.delay_s)
         if self.errors:
             raise self.errors.pop(0)
         outcome = self.feed(command)
-        return Committed(self.feed.fsm.index, outcome)
+        return CommittedCommand(self.feed.fsm.index, outcome)
 
 
 class Raft(Leadership):
@@ -117,7 +117,7 @@ class Stage:
 @asynccontextmanager
 async def opened(nodes: int = 3) -> AsyncIterator[Stage]:
     stage = Stage(nodes)
-    deps = Deps(
+    deps = OrchestratorDeps(
         self_id="n1",
         fsm=stage.feed.fsm,
         proposer=stage.door,

@@ -7,7 +7,7 @@ from consensus.model.copy_record import FoundCopy
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import LEASE_S
-from consensus.queries.nodes.drain import count_available
+from consensus.queries.nodes.drain import count_serving_replicas
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
@@ -48,7 +48,7 @@ def test_a_replica_that_can_run_nowhere_else_waits_and_is_adopted(tie):
     task = deploy(cluster, **TIED[tie])
     cluster.later_s = 86400.0
     cluster.set_status(task.node_id, NodeStatus.LOST)
-    assert not count_available(cluster.state, cluster.state.apps["web"])
+    assert not count_serving_replicas(cluster.state, cluster.state.apps["web"])
     cluster.set_status(task.node_id, NodeStatus.READY)
     assert cluster.tasks() == [task]
 

@@ -47,7 +47,7 @@ def _round(feed: Feed, wall_s: float) -> None:
     slots = [task.slot for task in feed.tasks("db") if task.node_id is not None]
     assert len(set(slots)) == len(slots), "two may run"
     for task in feed.tasks("db"):
-        if task.node_id is None or not feed.state.nodes[task.node_id].holds_tasks:
+        if task.node_id is None or not feed.state.nodes[task.node_id].has_live_tasks:
             continue
         if not task.wanted:
             feed.accepted(c.ReportTasks(task.node_id, [], [task.id]))

@@ -11,8 +11,8 @@ from consensus.model.job import JobSpec
 from consensus.store.state import State
 from hivemind.orchestrator.changed_names import ChangedNames
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import Observer
-from hivemind.orchestrator.plans import Plans
+from hivemind.orchestrator.nodes.observer import NodeObserver
+from hivemind.orchestrator.plans import ReconcilerStages
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.timers import Timers
 from tests.consensus.making import Feed, spec
@@ -26,11 +26,11 @@ def _cluster() -> Feed:
     return feed
 
 
-def _plans(state: State) -> Plans:
-    return Plans(Observer("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
+def _plans(state: State) -> ReconcilerStages:
+    return ReconcilerStages(NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
 
 
-def _planned(plans: Plans, state: State, wall_s: float = 1000.0, *, order: int = 1) -> list[c.AnyCommand]:
+def _planned(plans: ReconcilerStages, state: State, wall_s: float = 1000.0, *, order: int = 1) -> list[c.AnyCommand]:
     """The commands of all stages for one State, with `order` -1 from the last stage to the first."""
     planned: list[c.AnyCommand] = []
     for stage in plans.stages()[::order]:
@@ -60,7 +60,7 @@ def test_the_order_of_the_stages_does_not_decide_what_a_stage_sees(order: int) -
     plans = _plans(feed.state)
     assert "CreateTasks" in _names(_planned(plans, feed.state, order=order))
     assert _planned(plans, feed.state, order=order) == []
-    plans.touched({"web"})
+    plans.mark_apps_changed({"web"})
     assert "CreateTasks" in _names(_planned(plans, feed.state, order=order))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from consensus.log.features import LEVEL, compute_level
+from consensus.log.features import LEVEL, compute_required_level
 from consensus.model.wait import AwaitsRoom
 from hivemind.orchestrator.alerts import failure_alerts
 from hivemind.orchestrator.apps import replicas
@@ -81,4 +81,4 @@ def test_the_cause_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
     feed = cluster(level=1)
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
     gone = [command for command in placement.plan(feed.state, IDLE) if isinstance(command, c.RemoveTasks)]
-    assert [(len(command.task_ids), compute_level(command)) for command in gone] == [(2, 1)]
+    assert [(len(command.task_ids), compute_required_level(command)) for command in gone] == [(2, 1)]

@@ -10,7 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.log.features import AWAITED_REPLICAS, LEVEL, compute_level
+from consensus.log.features import AWAITED_REPLICAS, LEVEL, compute_required_level
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus, Taint
@@ -24,11 +24,11 @@ from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.members import MemberState, MemberView
 from hivemind.orchestrator.nodes import mass_loss, rescheduling
-from hivemind.orchestrator.nodes.observer import Evidence
+from hivemind.orchestrator.nodes.observer import LivenessEvidence
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.placing.dry_run import dry_run
 from hivemind.orchestrator.scheduled import jobs, runs
-from hivemind.orchestrator.scheduled.backups import BackupWatch
+from hivemind.orchestrator.scheduled.backups import BackupPlanner
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, running, spec
@@ -74,7 +74,7 @@ PLANS: dict[str, Callable[[State], Sequence[c.AnyCommand]]] = {
     "global apps": lambda state: global_apps.plan(state, state.apps),
     "jobs": lambda state: jobs.plan(state, state.workloads, wall_s=1100.0),
     "runs": lambda state: runs.plan(state, state.workloads, wall_s=1100.0),
-    "backups": lambda state: BackupWatch().plan(state, wall_s=1100.0),
+    "backups": lambda state: BackupPlanner().plan(state, wall_s=1100.0),
     "placement": lambda state: placement.plan(state, SILENCE),
     "mass_loss": lambda state: mass_loss.plan(state, {}, CONFIG, wall_s=1100.0),
 }
@@ -147,7 +147,7 @@ def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) ->
         assert len(slots) == (0 if is_stopped else app.spec.replicas)
         for task in wanted:
             holder = None if task.node_id is None else feed.state.nodes[task.node_id]
-            assert holder is None or holder.holds_tasks
+            assert holder is None or holder.has_live_tasks
             assert holder is not None or task.placement_message or task.has_completed
 
 
@@ -155,7 +155,7 @@ def serve_running(feed: Feed) -> None:
     """Like serve_all, but restarting and joining nodes report nothing, and tasks keep their restart count."""
     place_all(feed)
     for task in list(feed.state.tasks.values()):
-        if task.node_id is None or not feed.state.nodes[task.node_id].holds_tasks:
+        if task.node_id is None or not feed.state.nodes[task.node_id].has_live_tasks:
             continue
         if not task.wanted:
             feed.accepted(c.ReportTasks(task.node_id, [], [task.id]))
@@ -483,7 +483,9 @@ class TestAlerts:
         for name in names:
             feed.accepted(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
 
-    def plan(self, feed: Feed, after_s: float = 0.0, evidence: dict[str, Evidence] | None = None) -> list[c.AnyCommand]:
+    def plan(
+        self, feed: Feed, after_s: float = 0.0, evidence: dict[str, LivenessEvidence] | None = None
+    ) -> list[c.AnyCommand]:
         return [*mass_loss.plan(feed.state, evidence or {}, CONFIG, 1000.0 + feed.fsm.index + after_s)]
 
     def test_losing_more_than_a_third_of_the_nodes_raises_the_alert(self) -> None:
@@ -501,7 +503,7 @@ class TestAlerts:
         feed = cluster(3, level=level)
         self.lose(feed, "n1", "n2")
         (command,) = self.plan(feed)
-        assert compute_level(command) <= level
+        assert compute_required_level(command) <= level
         feed.accepted(command)
         assert feed.state.alerts["mass-node-loss"].kind == (AlertKind.MASS_NODE_LOSS if level == LEVEL else None)
         assert mass_loss.pauses_rescheduling(feed.state)
@@ -517,7 +519,7 @@ class TestAlerts:
     def test_silent_nodes_count_before_they_are_lost(self) -> None:
         feed = cluster(4)
         self.lose(feed, "n1")
-        doubt = Evidence(view=MemberView("n2", MemberState.SUSPECT), silent_s=1.2)
+        doubt = LivenessEvidence(view=MemberView("n2", MemberState.SUSPECT), silent_s=1.2)
         assert self.plan(feed, evidence={"n2": doubt}) != []
 
     def test_the_alert_is_resolved_when_a_majority_is_stable(self) -> None:

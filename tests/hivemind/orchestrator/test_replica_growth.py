@@ -42,7 +42,7 @@ class Growing(CopyWorld):
 
     async def create(self, admin, key, **body):
         assert (await admin.send("POST", "/volumes/create", {"name": key, "node": "node-1", **body}))[0] == 201
-        await self.do(c.ReportCopies("node-1", present=(self.name_copy(key),)))
+        await self.do(c.ReportCopies("node-1", present=(self.choose_copy_name(key),)))
 
     async def join(self, *numbers):
         for number in numbers:

@@ -39,7 +39,7 @@ def settle(feed: Feed) -> None:
             feed.accepted(*plan())  # type: ignore[operator]
         place_all(feed)
         for task in list(feed.state.tasks.values()):
-            if task.node_id is not None and feed.state.nodes[task.node_id].holds_tasks:
+            if task.node_id is not None and feed.state.nodes[task.node_id].has_live_tasks:
                 _work(feed, task)
 
 

@@ -18,8 +18,8 @@ from consensus.model.task import Health
 from consensus.store.state import State
 from hivemind.orchestrator.apps import replicas, rolling, rollout
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import Observer
-from hivemind.orchestrator.plans import Plans
+from hivemind.orchestrator.nodes.observer import NodeObserver
+from hivemind.orchestrator.plans import ReconcilerStages
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import random_command
@@ -174,7 +174,7 @@ def test_a_round_decides_once_about_each_rollout(monkeypatch: pytest.MonkeyPatch
         return decide(state, app, wall_s, watch_s)
 
     monkeypatch.setattr(rollout, "_decide_app", noted)
-    plans = Plans(Observer("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, feed.state)
+    plans = ReconcilerStages(NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, feed.state)
     for stage in plans.stages():
         if (job := stage(feed.state, 0.0, _now_s(feed))) is not None:
             job.make()

@@ -11,8 +11,8 @@ from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.volumes.replica_volumes import OWNER
 from consensus.queries.volumes.volume_groups import find_group
-from consensus.queries.volumes.volume_moves import list_mirrored
-from hivemind.cloud.pools.scale_down import ScaleDownSimulation, describe_data_at_risk, explain_why_kept
+from consensus.queries.volumes.volume_moves import list_mirror_blockers
+from hivemind.cloud.pools.scale_down import ScaleDownSimulation, describe_data_at_risk, explain_why_node_is_kept
 from hivemind.orchestrator.apps import rolling
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
@@ -43,7 +43,7 @@ def test_a_replica_serves_without_a_successor_until_the_move_stops_it(app):
     cluster.hand_over()
     assert list_places(cluster) == [("db", "n2", True)]
     assert read_drain(cluster) == []
-    assert [hold.message for hold in list_mirrored(cluster.state, "n1")] == [
+    assert [hold.message for hold in list_mirror_blockers(cluster.state, "n1")] == [
         "the replica of volume data stays until the one on node n3 is complete"
     ]
     cluster.complete()
@@ -147,7 +147,7 @@ def test_a_node_with_the_only_data_is_removed_only_by_force():
 @pytest.mark.parametrize("node_id", ["n1", "n2"], ids=["writer", "mirror"])
 def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id):
     def explain(cluster, leaving=()):
-        return explain_why_kept(cluster.state, cluster.state.nodes[node_id], leaving)
+        return explain_why_node_is_kept(cluster.state, cluster.state.nodes[node_id], leaving)
 
     cluster = make_copied()
     assert explain(cluster) == ""

@@ -11,7 +11,7 @@ from consensus.outcomes import Refusal
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import find_group
 from hivemind.orchestrator.apps import global_apps, replicas
-from hivemind.orchestrator.volumes.failover import choose_copy
+from hivemind.orchestrator.volumes.failover import choose_mirror_to_promote
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.consensus.making import spec
@@ -159,7 +159,9 @@ def test_a_volume_that_no_mirror_has_yet_can_be_given_up_to_promote_the_others()
     answers = {"n2": {cluster.group.keys["data"]: MirrorStatus(round="r", epoch=1, data_at_s=1e9, age_s=12)}}
 
     def choose():
-        return choose_copy(cluster.state, cluster.group, answers, Leases(0.0), asked_s=11, wall_s=0, can_run=bool)
+        return choose_mirror_to_promote(
+            cluster.state, cluster.group, answers, Leases(0.0), asked_s=11, wall_s=0, can_run=bool
+        )
 
     assert "node n2 lacks volume uploads" in choose()
     assert "`hivemind volume reset uploads" in choose()

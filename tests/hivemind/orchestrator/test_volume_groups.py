@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from api.views.replication_progress import make_progress
+from api.views.replication_progress import make_replication_progress
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind, Severity
@@ -36,8 +36,8 @@ from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
-from hivemind.orchestrator.volumes.failover import PromotionChoice, choose_copy
+from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed_write_alerts
+from hivemind.orchestrator.volumes.failover import PromotionChoice, choose_mirror_to_promote
 from hivemind.orchestrator.volumes.groups import MountLayout, make_plan
 from hivemind.orchestrator.volumes.handovers import list_targets
 from hivemind.orchestrator.volumes.leases import Leases
@@ -86,7 +86,7 @@ class Cluster(Feed):
                 if copy.status == "new" and copy.node_id in self.state.nodes:
                     self.accepted(c.ReportCopies(copy.node_id, present=(CopyName(copy.volume, copy.engine_name),)))
             for task in list(self.state.tasks.values()):
-                if task.node_id and self.state.nodes[task.node_id].holds_tasks:
+                if task.node_id and self.state.nodes[task.node_id].has_live_tasks:
                     if not task.wanted:
                         self.accepted(c.ReportTasks(task.node_id, [], removed=[task.id]))
                     elif not task.serving:
@@ -135,7 +135,9 @@ class Cluster(Feed):
             for node_id, age_s in ages_s.items()
         }
         answers = {node_id: dict.fromkeys(group.keys.values(), status) for node_id, status in found.items()}
-        return choose_copy(self.state, group, answers, leases, asked_s=11.0, wall_s=self.wall_s, can_run=bool)
+        return choose_mirror_to_promote(
+            self.state, group, answers, leases, asked_s=11.0, wall_s=self.wall_s, can_run=bool
+        )
 
     def finish(self, choice):
         failover = self.group.failover
@@ -214,7 +216,9 @@ def test_the_groups_of_a_stack_share_one_alert_about_a_node_that_is_down():
     cluster.settle()
     assert sorted(cluster.plan.shortages) == ["blog/a", "shop/b"]
     assert "volumes a, b are missing a replica: node n2 is down" in cluster.plan.shortages["shop/b"]
-    assert {make_progress(cluster.state, cluster.state.volumes[name], []).stage for name in names} == {"blocked"}
+    assert {make_replication_progress(cluster.state, cluster.state.volumes[name], []).stage for name in names} == {
+        "blocked"
+    }
     cluster.set_status("n2", NodeStatus.READY)
     assert not cluster.plan.shortages
 
@@ -239,7 +243,7 @@ def test_a_stack_with_durable_responses_gets_one_alert_during_and_after_a_failov
         cluster.accepted(c.BeginFailover(cluster.group.id, cluster.group.epoch))
         cluster.finish(cluster.choose(n2=11.0))
         record_in_sync()
-    assert (cluster.plan.shortages, list(dict(list_unconfirmed(cluster.state)))) == ({}, ["default"])
+    assert (cluster.plan.shortages, list(dict(list_unconfirmed_write_alerts(cluster.state)))) == ({}, ["default"])
 
     cluster.accepted(c.DeleteApp("db"))
     cluster.settle()
@@ -442,7 +446,10 @@ def test_copies_prefer_the_architecture_of_the_writer_and_a_database_even_over_z
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=3)))
     cluster.settle()
     cluster.complete()
-    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_host_evaluator(["data"])) == [
+        "n3",
+        "n2",
+    ]
     cluster.accepted(c.BeginHandover("data", "n2", "drain"))
     assert "written on amd64, and node n2 is arm64" in explain_move(cluster.state, cluster.group).message
     cluster.lose_writer()
@@ -469,7 +476,10 @@ def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
 def test_a_drain_prefers_an_intact_copy():
     cluster = make_copied(copies=3)
     report_damage(cluster, "n2")
-    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_host_evaluator(["data"])) == [
+        "n3",
+        "n2",
+    ]
 
 
 def test_fewer_copies_never_leave_only_the_damaged_one():

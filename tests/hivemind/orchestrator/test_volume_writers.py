@@ -19,10 +19,10 @@ from consensus.model.node import NodeStatus
 from consensus.model.strategy import BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume import Volume
-from consensus.model.wait import AwaitsWriter, sentence
+from consensus.model.wait import AwaitsWriter, format_wait_reason
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.volumes.writers import find_contested_volume, map_blockers
+from consensus.queries.volumes.writers import find_contested_volume, map_blocking_writers
 from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
 from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, running, spec
@@ -59,7 +59,7 @@ def rounds(feed: Feed, count: int = 30, *, alone: bool = True, after_s: float = 
         place_all(feed)
         least = min(least, sum(map(feed.state.serves, feed.state.tasks.values())))
         for task in list(feed.state.tasks.values()):
-            if task.node_id is not None and feed.state.nodes[task.node_id].holds_tasks:
+            if task.node_id is not None and feed.state.nodes[task.node_id].has_live_tasks:
                 _work(feed, task)
         if alone:
             everywhere = feed.state.volumes["data"].type == "nfs"
@@ -82,7 +82,7 @@ def _work(feed: Feed, task: Task) -> None:
             feed.report(running(), task.id)
         else:
             wait = AwaitsWriter(other.id)
-            feed.report(TaskStatus(state=TaskState.STARTING, message=sentence(wait)), task.id)
+            feed.report(TaskStatus(state=TaskState.STARTING, message=format_wait_reason(wait)), task.id)
 
 
 def only(feed: Feed, app: str = "pg") -> Task:
@@ -198,7 +198,7 @@ def test_a_job_after_a_delete() -> None:
     feed.accepted(c.CreateJob(JobSpec(name="dump", image="i", volumes=[VolumeMount("data", "/data")])))
     place_all(feed)
     (task,) = feed.tasks("dump")
-    assert map_blockers(feed.state, [task])[task.id].id == before.id
+    assert map_blocking_writers(feed.state, [task])[task.id].id == before.id
     rounds(feed)
     assert only(feed, "dump").id == task.id
 
@@ -231,7 +231,7 @@ def test_a_strategy_that_needs_two_writers_is_refused(strategy: Strategy) -> Non
     update = c.CreateDeployment("pg", Change(image="new"), strategy, execute=True)
     refusal = deployed()(update)
     assert isinstance(refusal, Refusal)
-    assert refusal.message.startswith(f"update_strategy.{strategy.side_by_side} runs old and new replicas")
+    assert refusal.message.startswith(f"update_strategy.{strategy.overlap_setting} runs old and new replicas")
     assert "shared: true where the volume is mounted" in refusal.message
     for several in (deployed(3), deployed(shared=True)):
         several.accepted(update)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.peer.admission import ConnectionLimiter, LogBudget
+from hivemind.peer.admission import ConnectionLimiter, LogRateLimiter
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.frames import FrameDecoder, FrameError, pack_frame
 from hivemind.peer.hello import LocalNode, check_welcome, respond_to_hello
@@ -18,9 +18,9 @@ from hivemind.peer.messages import (
     Request,
     Response,
     Welcome,
-    data_head,
     decode_payload,
     encode_frame,
+    make_data_header,
 )
 from hivemind.peer.names import CertificateName
 from runtime.peers.errors import FrameTooLarge, PeerIncompatible, PeerUntrusted
@@ -87,9 +87,9 @@ def test_messages_round_trip_and_newer_fields_are_ignored() -> None:
         (payload,) = FrameDecoder(1000).feed(encode_frame(message, 1000))
         assert decode_payload(payload) == message
     data = bytes(70_000)
-    assert len(data_head(len(data)) + data) == len(encode_frame(Data(data), 100_000))
+    assert len(make_data_header(len(data)) + data) == len(encode_frame(Data(data), 100_000))
     for length in (1, 300, len(data)):
-        (payload,) = FrameDecoder(100_000).feed(data_head(length) + data[:length])
+        (payload,) = FrameDecoder(100_000).feed(make_data_header(length) + data[:length])
         assert decode_payload(payload) == Data(data[:length])
     assert decode_payload(b"\x94\x04\x07\x01\xa3new") == Response(7, 1)
     with pytest.raises(FrameTooLarge, match="the limit is 100"):
@@ -158,7 +158,7 @@ def test_admission_limits_the_streams_of_an_address_but_not_its_calls() -> None:
 
 
 def test_log_lines_are_limited() -> None:
-    budget = LogBudget(burst=2, per_s=1)
+    budget = LogRateLimiter(burst=2, per_s=1)
     assert [budget.take(0.0) for _ in range(4)] == [True, True, False, False]
     assert budget.suppressed == 2
     assert budget.take(1.0)

@@ -29,7 +29,7 @@ from hivemind.peer import (
 from hivemind.peer.ca import ClusterCA, load_certificate, make_csr, make_key
 from hivemind.peer.join import identify_peer, request_secret_proof
 from hivemind.peer.names import certificate_name
-from hivemind.peer.shared_secret_auth import Vouch, derive_join_secret, respond_to_challenge
+from hivemind.peer.shared_secret_auth import MembershipStatement, derive_join_secret, respond_to_challenge
 from hivemind.peer.token import JoinToken, make_token, secret_hash, secret_matches
 
 SECRET = bytes(range(20))
@@ -192,12 +192,15 @@ async def test_a_shared_secret_names_the_cluster_without_a_token(cluster: Any) -
     token = JoinToken(cluster.ca.fingerprint, secret)
 
     async def vouch(_: str, request: Any) -> Any:
-        return respond_to_challenge(request, Vouch(member=True), token)
+        return respond_to_challenge(request, MembershipStatement(member=True), token)
 
-    channel.serve_vouch(vouch)
-    assert await request_secret_proof(channel.address, secret, node_id="new") == (Vouch(member=True), token)
+    channel.serve_secret_proof(vouch)
+    assert await request_secret_proof(channel.address, secret, node_id="new") == (
+        MembershipStatement(member=True),
+        token,
+    )
     other = derive_join_secret("another secret with 32 characters")
-    assert await request_secret_proof(channel.address, other, node_id="new") == (Vouch(member=True), None)
+    assert await request_secret_proof(channel.address, other, node_id="new") == (MembershipStatement(member=True), None)
 
 
 @pytest.mark.slow
@@ -208,10 +211,13 @@ async def test_the_relayed_proof_of_another_node_is_refused(cluster: Any) -> Non
     members = ClusterCA.make("theirs", now_s=time.time())
 
     async def relay(_: str, request: Any) -> Any:
-        return respond_to_challenge(request, Vouch(member=True), JoinToken(members.fingerprint, secret))
+        return respond_to_challenge(request, MembershipStatement(member=True), JoinToken(members.fingerprint, secret))
 
-    channel.serve_vouch(relay)
-    assert await request_secret_proof(channel.address, secret, node_id="new") == (Vouch(member=True), None)
+    channel.serve_secret_proof(relay)
+    assert await request_secret_proof(channel.address, secret, node_id="new") == (
+        MembershipStatement(member=True),
+        None,
+    )
     identity = msgspec.structs.replace(
         cluster.identity("seed"), ca_pems=(cluster.ca.certificate_pem, members.certificate_pem)
     )

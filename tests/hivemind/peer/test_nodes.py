@@ -43,7 +43,7 @@ async def two(cluster: Any) -> tuple[Any, Any, list[object]]:
         seen.append(body)
 
     nodes = [Nodes(channel.node_id, channel, lambda: 7) for channel in channels]
-    channels[1].follow_callers(wait_for_index)
+    channels[1].set_caller_index_barrier(wait_for_index)
     nodes[1].serve(FIND, find)
     nodes[1].serve(BARE, find)
     nodes[1].serve_stream("test.stream", close)

@@ -12,7 +12,7 @@ def test_only_uninterrupted_refusals_count() -> None:
     notices.refused("removed, says another", 103.0)
     assert (notices.refused_for_s(104.0), notices.reason) == (4.0, "removed, says another")
     # A member whose state lags may refuse this node while the others accept it.
-    notices.welcomed()
+    notices.record_accepted()
     assert notices.refused_for_s(105.0) == 0
     notices.refused("removed", 106.0)
     assert notices.refused_for_s(107.0) == 1.0

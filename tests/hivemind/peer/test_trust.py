@@ -164,8 +164,8 @@ def test_a_damaged_identity_is_refused(authority: Any, tmp_path: Path) -> None:
 def test_renewal_is_due_at_two_thirds(authority: Any) -> None:
     identity = authority.identity("node-1")
     now_s = time.time()
-    assert not identity.renew_due(now_s + 59 * DAY_S)
-    assert identity.renew_due(now_s + 61 * DAY_S)
+    assert not identity.is_renewal_due(now_s + 59 * DAY_S)
+    assert identity.is_renewal_due(now_s + 61 * DAY_S)
     assert not identity.expired(now_s + 89 * DAY_S)
     assert identity.expired(now_s + 91 * DAY_S)
 

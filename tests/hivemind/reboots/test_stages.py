@@ -13,7 +13,7 @@ from consensus.queries.nodes.reboots import find_reboot
 from hivemind.reboots import downtime
 from hivemind.reboots.machine import MachineStatus
 from hivemind.reboots.node_inspection import fetch_address_holders
-from hivemind.reboots.stages import Observation, SendRebootRequest, decide
+from hivemind.reboots.stages import Observation, SendRebootRequest, decide_next_reboot_step
 from runtime.addresses.services import AddressStatus
 from runtime.container_access import NodeUnreachable
 from tests.consensus.apply import overlaps
@@ -29,7 +29,7 @@ def look(cluster, *, boot="first", ordered_by="", **changes):
     """Return the leader's decision about n1."""
     machine = MachineStatus(boot=boot, daemon=cluster.state.nodes["n1"].boot_id, ordered_by=ordered_by)
     seen = Observation(leader_id="n2", voters=ALL, up=frozenset(ALL), machine=machine)
-    return decide(cluster.state, find_reboot(cluster.state), replace(seen, **changes))
+    return decide_next_reboot_step(cluster.state, find_reboot(cluster.state), replace(seen, **changes))
 
 
 def advance(cluster, **seen):
@@ -45,7 +45,7 @@ def begin(cluster, *, accept_gap=False):
 
 
 def list_gaps(state, node_id, voters, up):
-    return downtime.list_downtime(state, node_id, voters, up, {})
+    return downtime.predict_downtime(state, node_id, voters, up, {})
 
 
 def test_the_quorum_is_a_gap_exactly_if_the_other_voters_that_are_up_are_no_majority():
@@ -84,7 +84,11 @@ def place_address(*, held, fit):
 
 def test_an_address_that_no_other_node_can_take_is_a_gap():
     cluster, alone = Cluster(), place_address(held="n1", fit="n1")
-    assert [bool(downtime.list_downtime(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [True, False, False]
+    assert [bool(downtime.predict_downtime(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [
+        True,
+        False,
+        False,
+    ]
     begin(cluster, accept_gap=True)
     assert ADDRESS in look(cluster, addresses=place_address(held="n1", fit="n2")).message
     advance(cluster, addresses=place_address(held="n1", fit=""))

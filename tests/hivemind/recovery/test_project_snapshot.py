@@ -13,7 +13,7 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_poin
 from consensus.model.stack_contents import StackContents, encode_contents
 from hivemind.recovery.export.point import ExportError
 from hivemind.recovery.export.stacks import StackPoint
-from hivemind.recovery.project_snapshot import add_project
+from hivemind.recovery.project_snapshot import add_project_snapshot
 from runtime.backups.repository.restic import store
 from runtime.volumes.archives import sealing
 from tests.hivemind.recovery.test_stack_export import SHOP, WEB
@@ -54,7 +54,7 @@ async def back_up(repository, at_s=0, stack=STACK, *, complete=True):
         id=point_id, incarnation="first", name="shop", at_s=at_s, volumes=tuple(entries), complete=complete
     )
     contents = encode_contents(msgspec.convert(stack, StackContents))
-    point, warning = await add_project(repository, point, contents)
+    point, warning = await add_project_snapshot(repository, point, contents)
     return await repository.write_point(point, contents), warning
 
 
@@ -118,7 +118,7 @@ async def test_lost_snapshots_of_every_release_are_written_again(repository, mon
     points += [(await back_up(repository, 60))[0], (await back_up(repository, 120, complete=False))[0]]
     before = describe(FOLDER / "snapshots")
     shutil.rmtree(FOLDER / "snapshots")
-    await repository._restic.open("first", "shop", is_writable=True).provide_snapshots(points, ())
+    await repository._restic.open("first", "shop", is_writable=True).write_missing_snapshots(points, ())
     assert (describe(FOLDER / "snapshots"), len(before)) == (before, 9)
 
 

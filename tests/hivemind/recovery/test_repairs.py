@@ -90,7 +90,7 @@ def test_inspect_backup_and_recover_name_the_entry_and_go_on(tmp_path: Path) -> 
     for done in (inspected, run("backup", "--from", node, backup), run("recover", "--from", node, "--yes")):
         assert done.exit_code == 0, done.output
         assert "entry 4 (DeployApp 'poison'): KeyError in deploy_or_raise at support/poisoned_daemon.py" in done.stderr
-    assert backup_file.describe(backup)["apps"] == 3
+    assert backup_file.summarize_backup(backup)["apps"] == 3
     assert raft_files.inspect(node / "raft").voters == ("n1",)
 
 
@@ -169,8 +169,8 @@ def test_no_snapshot_is_made_after_a_failed_entry() -> None:
 
 def test_a_failing_listener_stops_neither_the_replica_nor_other_listeners() -> None:
     fsm, heard = StateMachine(), []
-    fsm.on_write(lambda rows: {}["missing"])
-    fsm.on_write(heard.append)
+    fsm.add_write_listener(lambda rows: {}["missing"])
+    fsm.add_write_listener(heard.append)
     for index, data in enumerate(HEALTHY, 2):
         fsm.apply(index, data)
     assert (fsm.fault, apps_of(fsm), len(heard)) == (None, ["before"], 2)

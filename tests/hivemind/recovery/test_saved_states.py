@@ -12,8 +12,8 @@ from hivemind.config import load
 from hivemind.recovery import portable_settings, user_changes
 from hivemind.settings import SETTINGS
 from runtime.backups.clusters.choice import ClusterChoice
-from runtime.backups.clusters.incarnations import choose_cluster, describe_duplicate, list_history
-from runtime.backups.clusters.saved_states import Incarnation, Lineage, select_expired, select_time_s
+from runtime.backups.clusters.incarnations import choose_cluster, find_duplicate_cluster, list_history
+from runtime.backups.clusters.saved_states import Incarnation, Lineage, select_expired, select_state_time_s
 from runtime.backups.clusters.state_order import Position, sort_states
 from tests.hivemind.test_config import _VALUES
 
@@ -28,7 +28,7 @@ def test_retention_is_bounded_and_keeps_the_state_of_each_point(times_s, points_
     expired = set(select_expired(before, points_s))
     after = [at_s for at_s in before if at_s not in expired]
     for at_s in (*points_s, math.inf):
-        assert select_time_s(after, at_s) == select_time_s(before, at_s)
+        assert select_state_time_s(after, at_s) == select_state_time_s(before, at_s)
     assert after[:10] == before[:10]
     assert len(after) <= 10 + 24 + len(points_s)
 
@@ -110,8 +110,8 @@ def test_what_an_old_server_wrote_after_its_replacement_is_not_history():
 
 def test_unrelated_clusters_may_share_a_repository():
     own = cluster("ab", 3, 9).lineage
-    assert describe_duplicate(own, [cluster("x", 0, 9)], 9 * DAY_S) is None
-    assert describe_duplicate(own, [cluster("ac", 4, 9)], 9 * DAY_S) is not None
+    assert find_duplicate_cluster(own, [cluster("x", 0, 9)], 9 * DAY_S) is None
+    assert find_duplicate_cluster(own, [cluster("ac", 4, 9)], 9 * DAY_S) is not None
 
 
 def test_the_exceptions_name_tables():

@@ -21,7 +21,7 @@ from click.testing import CliRunner
 
 from consensus.model.stack_contents import StackContents, encode_contents
 from hivemind.cli.main import cli
-from runtime.backups.repository.names import IMAGES, mark_owner, name_blob
+from runtime.backups.repository.names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
 from runtime.databases.catalog import Base, BaseFacts, Chunk, History
 from runtime.volumes.archives import sealing
@@ -160,7 +160,7 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
 
     def put(data):
         digests.append(f"sha256:{hashlib.sha256(data).hexdigest()}")
-        trio.run(repository.open_folder(IMAGES).put, name_blob(digests[-1]), data)
+        trio.run(repository.open_folder(IMAGES).put, make_blob_name(digests[-1]), data)
         return {"digest": digests[-1], "size": len(data)}
 
     Path("data/index.html").write_text("hello")
@@ -227,7 +227,7 @@ def test_the_documented_format_is_enough_to_read_a_point(repository):
 
 def test_a_database_is_exported_with_its_wal(repository):
     store(repository, 1, number=7)
-    history, folder = History(mark_owner("first"), "", "1"), repository.open_folder("wal", "shop", "data")
+    history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
     objects = {Base(history, 1, 0, 1, 1000, 7): msgspec.json.encode(facts), Chunk(history, 1, 0, 6, 9000): b"commit"}
     for entry, data in objects.items():

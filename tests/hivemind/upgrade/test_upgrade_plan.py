@@ -60,17 +60,17 @@ def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation 
 )
 def test_the_newest_program_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
     for (new, old), asked in itertools.product(("ab", "ba"), "ab"):
-        assert plan.choose_source(survey(**{new: newer, old: older}), asked) == new
+        assert plan.choose_source_node(survey(**{new: newer, old: older}), asked) == new
 
 
 def test_a_program_is_as_old_as_its_first_installation() -> None:
     found = survey(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
-    assert [plan.choose_source(found, asked) for asked in "abc"] == ["b"] * 3
+    assert [plan.choose_source_node(found, asked) for asked in "abc"] == ["b"] * 3
 
 
 def test_programs_without_an_order_are_refused() -> None:
     with pytest.raises(UpgradeRefused, match="--from"):
-        plan.choose_source(survey(a=program("one"), b=program("other")), "a")
+        plan.choose_source_node(survey(a=program("one"), b=program("other")), "a")
 
 
 @pytest.mark.parametrize("status", NodeStatus)
@@ -97,7 +97,7 @@ def test_nodes_without_a_vote_are_first_and_the_leader_is_last() -> None:
 @pytest.mark.parametrize("method", Method)
 def test_a_node_that_cannot_swap_gets_a_reason_and_its_command(method: Method) -> None:
     found = survey(a=program("old", method=method, obstacle="no systemd"))
-    (node,) = plan.plan_nodes(found, program("new"), make_install_command(FACTS, "sha256//a+b="))
+    (node,) = plan.plan_node_upgrades(found, program("new"), make_install_command(FACTS, "sha256//a+b="))
     assert (node.status, bool(node.message)) == ("manual", True)
     assert (
         node.command
@@ -114,5 +114,5 @@ def test_a_node_that_cannot_swap_gets_a_reason_and_its_command(method: Method) -
 
 def test_the_restart_of_the_only_voter_is_announced() -> None:
     found = replace(survey(a=program("old"), b=program("new")), voters=("a",))
-    (warning,) = plan.list_warnings(found, plan.plan_nodes(found, program("new"), ""))
+    (warning,) = plan.list_leader_outage_warnings(found, plan.plan_node_upgrades(found, program("new"), ""))
     assert "node a restarts" in warning

@@ -29,9 +29,9 @@ from runtime.addresses import kernel
 from runtime.addresses.holder import AddressHolder
 from runtime.addresses.keepalived import Keepalived
 from runtime.addresses.services import ADDRESS_STATUS
-from runtime.addresses.sites import find_holding
+from runtime.addresses.sites import find_held_address
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.network.namespaces import in_new_network
+from runtime.network.namespaces import run_in_new_netns
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import FakeChannel, PeerNet
 
@@ -113,7 +113,7 @@ class Host:
 
     def __init__(self, lan, name, number):
         self._lan, self.name, self.address = lan, name, f"198.18.0.{number}"
-        self.namespace = in_new_network(lambda: os.open("/proc/thread-self/ns/net", os.O_RDONLY))
+        self.namespace = run_in_new_netns(lambda: os.open("/proc/thread-self/ns/net", os.O_RDONLY))
         self.folder = Path(f"/dev/shm/hivemind-test-{os.getpid()}-addresses-{name}")
         self.keepalived = Keepalived(self.folder)
         (lan.folder / name).mkdir()
@@ -148,7 +148,7 @@ class Host:
             return kernel.read_addresses()
 
     def holds(self, address):
-        return find_holding(address, self.list_addresses()) is not None
+        return find_held_address(address, self.list_addresses()) is not None
 
     def start_daemon(self):
         lan = self._lan

@@ -17,7 +17,7 @@ from runtime.addresses import holder as holder_module
 from runtime.addresses.cleanup import remove_all
 from runtime.addresses.probe import probe
 from runtime.addresses.services import ADDRESS_PROBE, AddressStatus, ProbeRequest
-from runtime.addresses.sites import Site
+from runtime.addresses.sites import VrrpSource
 from runtime.addresses.vrrp import ADVERT_S
 from runtime.data_mounts.memory_folder import MemoryFolder
 from tests.runtime.addresses.lan import PORT, V4, V6, ask_name, open_lan, until
@@ -303,7 +303,7 @@ async def test_a_former_holder_whose_daemon_dies_loses_the_address_by_itself(lan
     async with lan_of(1) as lan:
         (host,) = lan.nodes
         with host.inside():
-            await connections.linger(V4, Site("eth0", host.address))
+            await connections.keep_on_loopback(V4, VrrpSource("eth0", host.address))
         assert any(each.ip == V4 for each in host.list_addresses())
         with lan.client.inside():
             assert (await probe(ProbeRequest(V4))).used_by == ""

@@ -52,7 +52,7 @@ async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock,
         finally:
             served.remove(address)
 
-    nursery.start_soon(AddressChanges(feed.fsm).serve_uncovered, ["198.51.100.7"], serve)
+    nursery.start_soon(AddressChanges(feed.fsm).serve_floating_addresses, ["198.51.100.7"], serve)
     await trio.sleep(1)
     feed.accepted(c.CreateAddress(FloatingAddress(address=SIX)))
     await trio.sleep(60)

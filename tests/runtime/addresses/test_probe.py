@@ -10,7 +10,7 @@ import pytest
 
 from runtime.addresses.probe import probe
 from runtime.addresses.services import ProbeRequest, ProbeResult
-from runtime.network.namespaces import in_new_network
+from runtime.network.namespaces import run_in_new_netns
 from tests.lab.commands import wait_for
 from tests.runtime.network.conftest import own_network  # noqa: F401
 
@@ -36,7 +36,7 @@ def lan(own_network):  # noqa: F811
             return socket.socket()
 
         # The socket keeps the neighbour's namespace alive.
-        with in_new_network(set_up):
+        with run_in_new_netns(set_up):
             sh("ip address add 192.0.2.7/24 dev eth0; ip address add 2001:db8::7/64 dev eth0 nodad")
             sh("ip link set lo up; ip link set eth0 up")
             # The kernel notes a carrier up to a second later.

@@ -11,7 +11,7 @@ from consensus.model.address import FloatingAddress
 from consensus.model.node import Node, NodeFacts
 from runtime.addresses import vrrp
 from runtime.addresses.kernel import OwnAddress
-from runtime.addresses.sites import MAX_FORMER_PEERS, Site, add_former_peers, find_site, list_peers
+from runtime.addresses.sites import MAX_FORMER_PEERS, VrrpSource, add_former_peers, choose_vrrp_source, list_peers
 from runtime.addresses.vrrp import Weight
 
 OWN = [
@@ -31,11 +31,11 @@ OWN = [
 @pytest.mark.parametrize(
     ("address", "interface", "advertised", "site"),
     [
-        ("10.1.0.50", None, "10.9.0.7", Site("eth0", "10.1.0.7")),
-        ("10.1.0.50", None, "10.2.0.7", Site("eth0", "10.2.0.7")),
-        ("2001:db8::50", None, "10.9.0.7", Site("eth0", "fe80::7")),
-        ("2001:db8::50", None, "2001:db8::7", Site("eth0", "2001:db8::7")),
-        ("203.0.113.5", "eth0", "10.9.0.7", Site("eth0", "10.2.0.7")),
+        ("10.1.0.50", None, "10.9.0.7", VrrpSource("eth0", "10.1.0.7")),
+        ("10.1.0.50", None, "10.2.0.7", VrrpSource("eth0", "10.2.0.7")),
+        ("2001:db8::50", None, "10.9.0.7", VrrpSource("eth0", "fe80::7")),
+        ("2001:db8::50", None, "2001:db8::7", VrrpSource("eth0", "2001:db8::7")),
+        ("203.0.113.5", "eth0", "10.9.0.7", VrrpSource("eth0", "10.2.0.7")),
         ("203.0.113.5", None, "10.9.0.7", None),
         ("2001:db8::50", "wg0", "10.9.0.7", None),
         ("10.1.0.50", "lo", "10.9.0.7", None),
@@ -43,7 +43,7 @@ OWN = [
 )
 def test_the_source_is_a_lasting_address_of_the_same_link_and_version(address, interface, advertised, site):
     row = FloatingAddress(address=address, interface=interface)
-    assert find_site(row, OWN, advertised, {"10.1.0.9"}) == site
+    assert choose_vrrp_source(row, OWN, advertised, {"10.1.0.9"}) == site
 
 
 @pytest.mark.parametrize(
@@ -61,17 +61,17 @@ def test_the_source_is_a_lasting_address_of_the_same_link_and_version(address, i
 def test_peers_are_addresses_on_the_link(advertised, told, peers):
     node = Node(id="b", facts=NodeFacts(address=advertised, api_port=1, peer_port=2), status_since_s=0, joined_at_s=0)
     sources = {} if told is None else {"b": {"10.1.0.50": told}}
-    assert list_peers("10.1.0.50", Site("eth0", "10.1.0.7"), [node], sources, OWN) == peers
+    assert list_peers("10.1.0.50", VrrpSource("eth0", "10.1.0.7"), [node], sources, OWN) == peers
 
 
 def test_the_latest_former_peers_on_the_same_link_stay():
-    site, peers = Site("eth0", "10.1.0.7"), ()
+    site, peers = VrrpSource("eth0", "10.1.0.7"), ()
     for number in range(100, 140):
         before = vrrp.Instance(address="10.1.0.50", router_id=1, interface="eth0", source=site.source, peers=peers)
         peers = add_former_peers((f"10.1.0.{number}",), site, before)
     assert peers == tuple(f"10.1.0.{139 - age}" for age in range(1 + MAX_FORMER_PEERS))
     assert add_former_peers(before.peers[:1], site, before) == before.peers
-    assert add_former_peers((), Site("eth1", "10.2.0.7"), before) == ()
+    assert add_former_peers((), VrrpSource("eth1", "10.2.0.7"), before) == ()
 
 
 def test_a_trouble_outweighs_all_lesser_ones_and_no_sum_is_cut_off():

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.model.backup_selection import make_filter
+from consensus.model.backup_selection import make_exclusion_filter
 from consensus.store.state import State
 from runtime.backups.host_paths.access import HostPathAccess, ResolvedHostPath
-from runtime.backups.host_paths.exchange import open_work
+from runtime.backups.host_paths.exchange import open_work_directory
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.volumes.results import VolumeError
 
@@ -75,10 +75,10 @@ async def test_other_paths_are_refused(tmp_path, name, message):
 
 def test_a_download_is_out_of_the_reach_of_others(tmp_path):
     path = write(tmp_path / "media", OLD)
-    with open_work(ResolvedHostPath(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
+    with open_work_directory(ResolvedHostPath(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
         work.require_private()
     with (
-        open_work(ResolvedHostPath(tmp_path, str(path), {"/srv": str(tmp_path)}), is_file=False) as work,
+        open_work_directory(ResolvedHostPath(tmp_path, str(path), {"/srv": str(tmp_path)}), is_file=False) as work,
         pytest.raises(VolumeError, match="mounts /srv"),
     ):
         work.require_private()
@@ -86,7 +86,7 @@ def test_a_download_is_out_of_the_reach_of_others(tmp_path):
     (tmp_path / ".hivemind-restore-media").chmod(0o777)
     with (
         pytest.raises(VolumeError, match="other users"),
-        open_work(ResolvedHostPath(tmp_path, str(path), {}), is_file=False),
+        open_work_directory(ResolvedHostPath(tmp_path, str(path), {}), is_file=False),
     ):
         pass
 
@@ -98,7 +98,7 @@ class Killed(BaseException):
 @pytest.mark.parametrize("error", [Killed(), OSError(errno.EPERM, "Operation not permitted")], ids=["kill", "error"])
 @pytest.mark.parametrize("resumes", [True, False])
 def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, error, resumes):
-    rename, is_excluded = os.rename, make_filter(["cache"])
+    rename, is_excluded = os.rename, make_exclusion_filter(["cache"])
     for step in itertools.count():
         path, calls = write(tmp_path / f"{step}/media", OLD), itertools.count()
         path.chmod(0o751)
@@ -108,7 +108,7 @@ def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, err
                 raise error
             rename(*names)
 
-        with open_work(ResolvedHostPath(path.parent, str(path), {}), is_file=False) as work:
+        with open_work_directory(ResolvedHostPath(path.parent, str(path), {}), is_file=False) as work:
             write(work.path / "new-1", NEW).chmod(0o710)
             with monkeypatch.context() as patch:
                 patch.setattr(os, "rename", interrupt)
@@ -131,14 +131,14 @@ def test_a_mount_point_keeps_its_work_directory_inside(tmp_path, monkeypatch):
     path = write(tmp_path / "media", OLD)
     monkeypatch.setattr("runtime.backups.host_paths.exchange._list_mount_points", lambda: mounts)
     mounts = ["/", str(path)]
-    with open_work(ResolvedHostPath(tmp_path, str(path), {}), is_file=False) as work:
+    with open_work_directory(ResolvedHostPath(tmp_path, str(path), {}), is_file=False) as work:
         write(work.path / "new-1", NEW)
-        work.exchange("new-1", "before-1", make_filter(["c"]))
+        work.exchange("new-1", "before-1", make_exclusion_filter(["c"]))
     assert (read(path), read(path / ".hivemind-restore/before-1")) == (NEW | {"b/c": "old"}, OLD)
     mounts.append(f"{path}/e")
     with (
         pytest.raises(VolumeError, match="e is a mount point"),
-        open_work(ResolvedHostPath(tmp_path, str(path), {}), is_file=False),
+        open_work_directory(ResolvedHostPath(tmp_path, str(path), {}), is_file=False),
     ):
         pass
 
@@ -157,7 +157,7 @@ def test_excluded_files_are_kept_without_following_a_link(tmp_path, monkeypatch,
     (live / "link.log").symlink_to("nowhere")
     for name in ("a.log", "x"):
         (live / name).chmod(0o751)
-    assert keep_excluded(live, restored, make_filter(["*.log"])) == ["out/c.log"]
+    assert keep_excluded(live, restored, make_exclusion_filter(["*.log"])) == ["out/c.log"]
     assert (read(restored), read(outside)) == (
         {"a.log": "live", "saved.log": "saved", "x/y/b.log": "live"},
         {"d.log": ""},

@@ -97,7 +97,7 @@ async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(rep
 async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):
     former = Repository(repository.location, repository.key, "former")
     former.writes_restic = False
-    await (await BlobFolder.open(former)).write_known(stream(LAYER), compute_digest(LAYER), len(LAYER))
+    await (await BlobFolder.open(former)).write_with_digest(stream(LAYER), compute_digest(LAYER), len(LAYER))
     digest = await write(repository, LAYER)
     next(tmp_path.glob(f"repository/**/*{compute_digest(LAYER[2 * PART : 3 * PART])[7:]}")).write_bytes(b"damaged")
     assert await read(repository, digest) == LAYER

@@ -13,7 +13,7 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.mounts import DataDirectory, DataMount, ScratchMount
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder, find_mount_point
-from runtime.data_mounts.plan import DataVersion, data_plan, path_on_node
+from runtime.data_mounts.plan import DataVersion, path_on_node, plan_data_mounts
 
 ROOT = os.geteuid() == 0
 SETTINGS = ContainerSettings(
@@ -31,7 +31,7 @@ SETTINGS = ContainerSettings(
 
 
 def test_a_plan_mounts_two_folders_whole_and_other_files_singly() -> None:
-    plan = data_plan(SETTINGS, Path("/mem"))
+    plan = plan_data_mounts(SETTINGS, Path("/mem"))
     assert [(mount.source, mount.target, mount.read_only) for mount in plan.mounts] == [
         ("/mem/files/run/secrets", "/run/secrets", True),
         ("/mem/files/etc/nginx/nginx.conf", "/etc/nginx/nginx.conf", True),
@@ -51,13 +51,13 @@ def test_a_plan_mounts_two_folders_whole_and_other_files_singly() -> None:
 @pytest.mark.needs("root")
 def test_a_file_gets_its_owner(tmp_path: Path) -> None:
     folder = tmp_path / "_main"
-    files.write(folder, data_plan(SETTINGS, folder), lambda version: b"value")
+    files.write(folder, plan_data_mounts(SETTINGS, folder), lambda version: b"value")
     assert path_on_node(folder, "/run/secrets/password").stat().st_uid == 999
 
 
 def test_files_are_written_replaced_and_removed(tmp_path: Path) -> None:
     """A single file keeps its inode, because a container would not see its successor; other files are replaced."""
-    folder, plan = tmp_path / "task" / "_main", data_plan(SETTINGS, tmp_path / "task" / "_main")
+    folder, plan = tmp_path / "task" / "_main", plan_data_mounts(SETTINGS, tmp_path / "task" / "_main")
     tmp_path.joinpath("task").mkdir()
     assert len(files.write(folder, plan, lambda version: f"{version} one".encode())) == 5
     assert files.write(folder, plan, lambda version: f"{version} one".encode()) == []
@@ -75,7 +75,7 @@ def test_files_are_written_replaced_and_removed(tmp_path: Path) -> None:
     assert nginx.stat().st_ino == inodes[1]
     assert password.stat().st_ino != inodes[0]
     assert password.stat().st_mode & 0o777 == 0o400
-    files.write(folder, data_plan(ContainerSettings(configs=SETTINGS.configs), folder), lambda version: b"2")
+    files.write(folder, plan_data_mounts(ContainerSettings(configs=SETTINGS.configs), folder), lambda version: b"2")
     assert not password.exists()
     assert {path.name for path in folder.iterdir()} == {"files", files.VARIABLES}
 
@@ -86,7 +86,7 @@ def test_the_reader_cannot_replace_files() -> None:
     with TemporaryDirectory(dir="/dev/shm") as place:
         Path(place).chmod(0o711)
         folder = Path(place) / "task" / "_main"
-        files.write(folder, data_plan(SETTINGS, folder), lambda _: b"text", reader=999)
+        files.write(folder, plan_data_mounts(SETTINGS, folder), lambda _: b"text", reader=999)
         other = {"user": 998, "group": 998, "extra_groups": [], "capture_output": True}
         read = ["cat", str(path_on_node(folder, "/motd"))]
         assert subprocess.run(read, **{**other, "user": 999}).stdout == b"text"
@@ -98,7 +98,7 @@ def test_a_variable_must_be_text(tmp_path: Path) -> None:
     settings = ContainerSettings(secrets=[DataMount(name="blob", version=1, env="BLOB")])
     for value in (b"\xff", b"a\0b"):
         with pytest.raises(files.NotText, match="secret 'blob' version 1 is not text"):
-            files.write(tmp_path / "main", data_plan(settings, tmp_path / "main"), lambda _, value=value: value)
+            files.write(tmp_path / "main", plan_data_mounts(settings, tmp_path / "main"), lambda _, value=value: value)
 
 
 @pytest.mark.needs("root")
@@ -151,7 +151,7 @@ def test_a_directory_is_mounted_whole_with_the_mount_points_of_others(tmp_path: 
         ],
     )
     folder = tmp_path / "task/_main"
-    plan = data_plan(settings, folder)
+    plan = plan_data_mounts(settings, folder)
     mounts = [(mount.target, mount.read_only) for mount in plan.mounts]
     assert mounts == [("/www", True), ("/www/state", False), ("/www/cache/seed", True)]
     for _ in range(2):
@@ -165,7 +165,7 @@ def test_a_writable_file_keeps_its_changes_until_it_gets_another_version(tmp_pat
 
     def write(version: int) -> str:
         settings = ContainerSettings(configs=[DataMount(name="state", version=version, mode="0644", writable=True)])
-        files.write(folder, data_plan(settings, folder), lambda value: f"version {value.version}".encode())
+        files.write(folder, plan_data_mounts(settings, folder), lambda value: f"version {value.version}".encode())
         return path_on_node(folder, "/state").read_text()
 
     assert write(1) == "version 1"

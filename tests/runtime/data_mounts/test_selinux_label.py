@@ -28,5 +28,5 @@ def test_the_tmpfs_has_all_options_that_the_kernel_knows(has_selinux, known, tmp
 
     monkeypatch.setattr(memory_folder, "_libc", SimpleNamespace(mount=mount))
     monkeypatch.setattr(memory_folder, "_SELINUX", tmp_path if has_selinux else tmp_path / "none")
-    memory_folder._mount(tmp_path)
+    memory_folder._mount_tmpfs(tmp_path)
     assert mounted == [known if has_selinux else known - {LABEL}]

@@ -91,9 +91,9 @@ class TimedServer(FakeServer):
         super().commit(size_bytes)
         self._times.append((len(self.wal), trio.current_time()))
 
-    async def read_moment(self):
+    async def read_wal_clock(self):
         self.now_s = 1_800_000_000 + trio.current_time() - 1
-        return await super().read_moment()
+        return await super().read_wal_clock()
 
     async def drop_slots(self, prefix, kept=()):
         self.slot = self.slot if kept else None

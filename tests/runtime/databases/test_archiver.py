@@ -11,7 +11,7 @@ from runtime.databases import archiver as archiver_module
 from runtime.databases.archive import MAX_CHUNK_BYTES, WalArchive
 from runtime.databases.archiver import Archiver, ArchiverDeps
 from runtime.databases.catalog import BaseFacts, Chunk
-from runtime.databases.positions import Timeline, floor_to_segment, locate_segment
+from runtime.databases.positions import Timeline, floor_to_segment, parse_segment_start
 from runtime.databases.server import WalClockReading
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.names import backup_name
@@ -48,14 +48,14 @@ class FakeServer:
     async def commit_mark(self):
         self.commit(8)
 
-    async def read_moment(self):
+    async def read_wal_clock(self):
         self.now_s += 1
         transactions = f"{self.commits}:{self.commits}:"
         return WalClockReading(
             at_s=self.now_s, transactions=transactions, flushed=len(self.wal), inserted=len(self.wal)
         )
 
-    async def provide_slot(self, name):
+    async def ensure_slot(self, name):
         self.slot = len(self.wal) if self.slot is None else self.slot
         return self.slot
 
@@ -70,7 +70,7 @@ class FakeServer:
 
     async def read_file(self, path, start, size):
         name = path.removeprefix("pg_wal/")
-        begin = locate_segment(name, SEGMENT)
+        begin = parse_segment_start(name, SEGMENT)
         assert begin >= floor_to_segment(self.slot, SEGMENT), "the server has deleted that file"
         assert int(name[:8], 16) == max(each.number for each in self.timelines if each.begin < begin + SEGMENT)
         return bytes(self.wal[begin : begin + SEGMENT][start : start + size])
@@ -117,11 +117,11 @@ class Scene:
         return at_s
 
     async def back_up(self):
-        number, moment = len(self.backups) + 1, await self.server.read_moment()
+        number, moment = len(self.backups) + 1, await self.server.read_wal_clock()
         name = backup_name("data", began_s=0, number=number, compression="zstd", sealed=False, owner=OWNER, line=LINE)
         self.backups.append(self.root / "nightly" / name)
         self.backups[-1].touch()
-        self.archiver.add_base(moment, moment, number)
+        self.archiver.register_base_backup(moment, moment, number)
         await self.archiver.flush()
         await self.archiver.prune()
 

@@ -10,7 +10,7 @@ from consensus import commands
 from consensus.model.alert import AlertKind
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.database import DataFacts
-from runtime.databases.archiving import LATE_S, Archiving
+from runtime.databases.archiving import MAX_ARCHIVE_LAG_S, ArchiverManager
 from runtime.databases.repository_archive import open_archive
 from runtime.volumes.backups.names import backup_name
 from tests.api.copied_volumes import CopyWorld, mount
@@ -27,7 +27,7 @@ class Site:
         self.world, self.data, self.bucket, self.server = world, data, Bucket(), TimedServer()
         self.has_session, self._session = True, trio.CancelScope()
         backups = make_backups(partial(SlowStore, self.bucket))
-        self.archiving = Archiving(
+        self.archiving = ArchiverManager(
             "db",
             world.fsm.state.apps["db"].spec,
             node_id="node-1",
@@ -44,7 +44,7 @@ class Site:
     @property
     def is_reported(self):
         state = self.world.fsm.state
-        has_alert = AlertKind.ARCHIVE_LATE.id_of("db") in state.alerts
+        has_alert = AlertKind.ARCHIVE_LATE.get_lifecycle_id("db") in state.alerts
         assert has_alert == ("nightly" in state.databases["db"].late_archives)
         return has_alert
 
@@ -62,9 +62,9 @@ class Site:
 
     async def end_backup(self):
         about = {"compression": "zstd", "sealed": False, "owner": OWNER, "line": self.data.line}
-        name, moment = backup_name("data", began_s=0, number=1, **about), await self.server.read_moment()
+        name, moment = backup_name("data", began_s=0, number=1, **about), await self.server.read_wal_clock()
         self.bucket.objects[""][name] = b""
-        self.archiving.archivers["nightly"].add_base(moment, moment, 1)
+        self.archiving.archivers["nightly"].register_base_backup(moment, moment, 1)
         await self.world.do(commands.EndBackup(name="nightly", number=1, stored=name))
 
 
@@ -105,11 +105,11 @@ async def test_the_lag_is_that_of_the_oldest_commit(autojump_clock, monkeypatch,
             await trio.sleep(5)
             true_s = site.server.measure_lag_s()
             assert true_s <= site.status.lag_s + 0.5 < true_s + NOTICED_S
-            if abs(true_s - LATE_S) > NOTICED_S:
-                assert site.is_reported == (true_s > LATE_S)
+            if abs(true_s - MAX_ARCHIVE_LAG_S) > NOTICED_S:
+                assert site.is_reported == (true_s > MAX_ARCHIVE_LAG_S)
         assert site.is_reported
         if fault == "hanging" and not loses_sessions:
-            assert site.status.pending_bytes >= 10 * LATE_S
+            assert site.status.pending_bytes >= 10 * MAX_ARCHIVE_LAG_S
 
         site.bucket.mode, site.has_session = "up", True
         await trio.sleep(45)
@@ -119,17 +119,17 @@ async def test_the_lag_is_that_of_the_oldest_commit(autojump_clock, monkeypatch,
 async def test_wal_without_usable_base_backups_is_late(autojump_clock, monkeypatch):
     async with open_site(monkeypatch) as site:
         site.has_session = False  # The archiver goes on, and only the problem is there.
-        await trio.sleep(LATE_S + NOTICED_S)
+        await trio.sleep(MAX_ARCHIVE_LAG_S + NOTICED_S)
         assert (bool(site.archiving.archivers), bool(site.status.problem), site.is_reported) == (True, True, True)
 
 
 async def test_without_commits_a_hanging_target_lacks_nothing(autojump_clock, monkeypatch):
     async with open_site(monkeypatch) as site:
         site.bucket.mode = "hanging"
-        await trio.sleep(2 * LATE_S)
+        await trio.sleep(2 * MAX_ARCHIVE_LAG_S)
         assert (site.status.lag_s < NOTICED_S, site.is_reported) == (True, False)
 
 
 async def test_a_long_first_backup_is_not_late(autojump_clock, monkeypatch):
-    async with open_site(monkeypatch, backup_s=3 * LATE_S) as site:
+    async with open_site(monkeypatch, backup_s=3 * MAX_ARCHIVE_LAG_S) as site:
         assert site.status.lag_s < NOTICED_S

@@ -66,8 +66,8 @@ async def expire_week(open_store, count_old):
         nursery.start_soon(server.keep_committing)
         name = backup_name("data", began_s=0, number=2, compression="zstd", sealed=False, owner=OWNER, line=LINE)
         await open_store("").write(name, pieces())
-        moment, began_s = await server.read_moment(), trio.current_time()
-        archiver.add_base(moment, moment, 2)
+        moment, began_s = await server.read_wal_clock(), trio.current_time()
+        archiver.register_base_backup(moment, moment, 2)
 
         async def watch():
             while True:

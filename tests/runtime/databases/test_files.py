@@ -13,28 +13,28 @@ from consensus.model.mounts import VolumeMount
 from runtime.databases import positions, replay, settings
 from runtime.databases.conversion import choose_layout
 from runtime.databases.positions import Timeline
-from runtime.databases.versions import check_major, locate_in_volume
+from runtime.databases.versions import check_major_version, locate_in_volume
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes.results import DatabaseFailed, VolumeError
 from tests.consensus.making import spec
 
 PAGE = 8192
 SEGMENT = 4 * PAGE
-FIRST, SECOND, THIRD = (positions.name_segment(1, number * SEGMENT, SEGMENT) for number in (1, 2, 3))
+FIRST, SECOND, THIRD = (positions.format_segment_name(1, number * SEGMENT, SEGMENT) for number in (1, 2, 3))
 
 # -- positions
 
 
 def test_names_are_those_of_postgresql():
     position = positions.parse_position("16/B374D848")
-    assert positions.name_segment(2, position, 16 << 20) == "0000000200000016000000B3"
-    assert positions.name_segment(2, position, 1 << 30) == "000000020000001600000002"
+    assert positions.format_segment_name(2, position, 16 << 20) == "0000000200000016000000B3"
+    assert positions.format_segment_name(2, position, 1 << 30) == "000000020000001600000002"
     assert positions.name_history(11) == "0000000B.history"
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(20, 30))
 def test_a_position_is_in_its_segment(position, power):
-    start = positions.locate_segment(positions.name_segment(1, position, 1 << power), 1 << power)
+    start = positions.parse_segment_start(positions.format_segment_name(1, position, 1 << power), 1 << power)
     assert start == positions.floor_to_segment(position, 1 << power) <= position < start + (1 << power)
     assert positions.parse_position(positions.format_position(position)) == position
 
@@ -63,7 +63,7 @@ def test_only_hiveminds_lines_are_added_and_taken_out(lines, limits_slots, repla
     rendered = settings.render_auto_conf(own, "/data", limits_slots=limits_slots)
     assert rendered.endswith("include_if_exists '/.hivemind-database/../data/hivemind.conf'\n")
     assert ("2047MB" in rendered) == limits_slots
-    promoted = rendered + settings.REPLAY * replays
+    promoted = rendered + settings.REPLAY_SETTINGS * replays
     assert settings.render_auto_conf(promoted, "/data", limits_slots=limits_slots) == rendered
     assert settings.strip_auto_conf(promoted) == own
 
@@ -120,7 +120,7 @@ def test_new_segments_are_whole_and_the_next_start_replays_them(tmp_path):
     files = {path.name: path.read_bytes() for path in (data / "pg_wal").iterdir()}
     assert files == {FIRST: _WAL, SECOND: _WAL[:90].ljust(SEGMENT, b"\0")}
     assert (data / "recovery.signal").exists()
-    assert (data / settings.AUTO_CONF).read_text() == "work_mem = '8MB'" + settings.REPLAY
+    assert (data / settings.AUTO_CONF).read_text() == "work_mem = '8MB'" + settings.REPLAY_SETTINGS
 
 
 @pytest.mark.parametrize(
@@ -206,7 +206,7 @@ async def test_an_image_starts_only_on_data_of_its_version(tmp_path, directories
 
     image, problem = SimpleNamespace(env={"PG_MAJOR": major, "PGDATA": f"{HOME}/18/docker"}), ""
     try:
-        await check_major(mount(data=HOME), image, SimpleNamespace(existing=existing))
+        await check_major_version(mount(data=HOME), image, SimpleNamespace(existing=existing))
     except InvalidSpec as error:
         problem = str(error)
     assert advice in problem if advice else not problem
@@ -221,7 +221,7 @@ async def test_an_added_database_with_the_wrong_image_names_the_command_that_set
 
     added = replace(make_spec("db", "postgres", "postgres:17"), namespace="shop")
     with pytest.raises(InvalidSpec, match="database add postgres --name db -n shop --image postgres:18`"):
-        await check_major(added, SimpleNamespace(env={"PG_MAJOR": "17"}), SimpleNamespace(existing=existing))
+        await check_major_version(added, SimpleNamespace(env={"PG_MAJOR": "17"}), SimpleNamespace(existing=existing))
 
 
 @pytest.mark.parametrize(

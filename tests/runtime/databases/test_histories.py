@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from runtime.databases.catalog import BaseFacts, History
-from runtime.databases.histories import Span, choose_history
+from runtime.databases.histories import RestorableSpan, choose_history
 from runtime.databases.positions import Timeline
 
 NOW_S, DAY = 1_800_000_000, 24.0
@@ -20,7 +20,7 @@ def span(line, first_h, last_h, *, created_h=1000, cluster="a", major=15, size=1
     history = History(cluster, line, str(int(NOW_S - created_h * 3600) << 32))
     times = {"first_s": int(NOW_S - first_h * 3600), "last_s": int(NOW_S - last_h * 3600)}
     fields = {"facts": facts, "first_forks": forks, "last_forks": forks, **times, **more}
-    return Span(schedule="nightly", history=history, **fields)
+    return RestorableSpan(schedule="nightly", history=history, **fields)
 
 
 LOST = span("lost", 7 * DAY, 5)

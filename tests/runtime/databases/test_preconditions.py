@@ -5,8 +5,8 @@ from importlib.resources import files
 
 import pytest
 
-from consensus.model.postgres_options import is_off, is_zero, read_options
-from runtime.databases.preconditions import NAMES, Configuration, FileEntry, Setting, explain_standby_blocker
+from consensus.model.postgres_options import is_off, is_zero, parse_postgres_options
+from runtime.databases.preconditions import NAMES, ConfigFileSetting, Configuration, Setting, explain_standby_blocker
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from runtime.databases.preconditions import NAMES, Configuration, FileEntry, Set
     ],
 )
 def test_options_are_read_in_every_form(words):
-    assert read_options(words) == {"full_page_writes": "off"}
+    assert parse_postgres_options(words) == {"full_page_writes": "off"}
 
 
 def test_values_are_read_as_postgres_does():
@@ -41,7 +41,9 @@ def test_values_are_read_as_postgres_does():
     ],
 )
 def test_both_the_present_value_and_the_next_one_count(source, running, in_files, place):
-    entries = [FileEntry(name="fsync", value=value, file=f"{number}.conf") for number, value in enumerate(in_files)]
+    entries = [
+        ConfigFileSetting(name="fsync", value=value, file=f"{number}.conf") for number, value in enumerate(in_files)
+    ]
     obstacle = explain_standby_blocker(
         Configuration(running={"fsync": Setting(value=running, source=source)}, entries=entries)
     )

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from runtime.databases import restore_losses
-from runtime.databases.conversion import parse_losses, read_losses_query
+from runtime.databases.conversion import parse_loss_warnings, read_losses_query
 from runtime.databases.workbench import build_script
 from tests.support.postgres_images import find_bin, why_missing
 from tests.support.waiting import wait_until
@@ -108,7 +108,7 @@ class Site:
         places = {"VOLUME": volume, "DATA": volume, "NEW": new.data, "OWNER": _OWNER}
         self.call(NEW, "clear", as_root=True, **places)
         self.call(NEW, "initialize", **places)
-        losses = parse_losses(self.call(NEW, "list_losses", QUERY=read_losses_query(), **places))
+        losses = parse_loss_warnings(self.call(NEW, "list_losses", QUERY=read_losses_query(), **places))
         self.call(NEW, "furnish", as_root=True, **places)
         new.start(options)
         self.call(NEW, "load_as_service", **places)

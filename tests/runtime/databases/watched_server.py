@@ -25,7 +25,7 @@ from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.services import RECEIVE
 from runtime.databases.settings import MARKER_DIRECTORY, ROLE
 from runtime.databases.supervisor import ServerSupervisor, SupervisorDeps
-from runtime.databases.sync_replication import name_standby
+from runtime.databases.sync_replication import make_standby_name
 from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineUnavailable
 from runtime.volumes.results import VolumeError
@@ -227,7 +227,7 @@ class WatchedServer:
         options += [
             f"--slot={STREAM_SLOTS}{request.stream}",
             "-d",
-            f"{login} application_name={name_standby(request.stream)}",
+            f"{login} application_name={make_standby_name(request.stream)}",
         ]
         command = [self._programs / "pg_receivewal", *options]
         self.receiver = process = await trio.lowlevel.open_process(command, stderr=subprocess.PIPE)
@@ -285,7 +285,7 @@ class WatchedServer:
     # -- observations
 
     def find_alert(self, kind=AlertKind.COMMITS_UNCONFIRMED):
-        return self.site.state.alerts.get(kind.id_of("db"))
+        return self.site.state.alerts.get(kind.get_lifecycle_id("db"))
 
     def describe(self):
         log = (self._folder / "log").read_text()[-1500:]

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus.model.node import ConditionKind
-from hivemind.machine.doctor import _examine_engine_disks
+from hivemind.machine.doctor import _check_engine_disks
 from runtime.engine.base import EngineInfo
 from runtime.engine.image_store import find_image_root
 from runtime.node import disks
@@ -57,4 +57,4 @@ async def test_a_full_disk_of_containerd_is_noticed(tmp_path, monkeypatch):
         await nursery.start(disks.DiskWatch(tmp_path, SimpleNamespace(info=read_info), conditions, local=True).run)
         nursery.cancel_scope.cancel()
     assert [(each.kind, "/dev/shm" in each.message) for each in conditions.all()] == [(ConditionKind.DISK_FULL, True)]
-    assert ["containerd/config.toml" in str(each) for each in _examine_engine_disks(info)] == [False, True]
+    assert ["containerd/config.toml" in str(each) for each in _check_engine_disks(info)] == [False, True]

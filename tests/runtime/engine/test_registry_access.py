@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from runtime.engine import registry_access, registry_client
-from runtime.engine.docker.values import engine_info
+from runtime.engine.docker.values import parse_engine_info
 from runtime.engine.registry_client import RegistryError
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from tests.support.certificates import self_signed
@@ -51,7 +51,7 @@ async def test_a_lookup_reaches_what_the_engine_reaches(tmp_path, monkeypatch, t
 
         async def info():
             document = {"ServerVersion": "29", "Architecture": "x86_64", "NCPU": 1, "MemTotal": 1}
-            return engine_info(document | {"RegistryConfig": config}, podman=False)
+            return parse_engine_info(document | {"RegistryConfig": config}, podman=False)
 
         async with registry_access.open_registry(host, None, SimpleNamespace(info=info)) as registry:
             if scheme is None:

@@ -181,7 +181,7 @@ async def test_incomplete_limits_are_not_recalled_for_ever(tmp_path: Path, mock_
     assert not (await reserve.ensure(CgroupPlacement())).amounts
     (cgroups.root / "hivemind").unlink()
     mock_clock.jump(3600)
-    assert (await reserve.recall(CgroupPlacement())).amounts == DEFAULTS
+    assert (await reserve.get_cached_limits(CgroupPlacement())).amounts == DEFAULTS
 
 
 @pytest.mark.parametrize("obstacle", ["the engine", "the kernel", "systemd"])
@@ -198,9 +198,9 @@ async def test_a_container_is_created_without_a_reserve(tmp_path: Path, obstacle
 
 def test_tasks_of_the_process_engine_do_not_escape_a_limit_of_the_daemon(tmp_path: Path) -> None:
     cgroups = machine(tmp_path, 2)
-    assert task_groups.read_placement(cgroups) == CgroupPlacement()
+    assert task_groups.detect_cgroup_placement(cgroups) == CgroupPlacement()
     write(cgroups.root / "system.slice/memory.max", f"{GIB}\n")
-    assert "/system.slice has a limit" in task_groups.read_placement(cgroups).obstacle
+    assert "/system.slice has a limit" in task_groups.detect_cgroup_placement(cgroups).obstacle
 
 
 async def test_the_slice_is_kept_out_of_the_start_of_a_shutdown(tmp_path: Path) -> None:

@@ -14,22 +14,22 @@ from runtime.health.aggregation import (
     CheckName,
     HealthAggregator,
     Verdict,
-    adopt_verdict,
-    await_first_pass,
-    blame_check,
-    first_verdict,
+    defer_restart_until_first_pass,
+    make_check_verdict,
+    make_initial_verdict,
+    restore_verdict_from_status,
 )
-from runtime.health.plan import Action, Checks, CommandTarget, ProbePlan, Rules
+from runtime.health.plan import Checks, CommandTarget, ProbePlan, ProbeRules, ResolvedAction
 from runtime.health.tracker import START_INTERVAL_S
 
 TARGET = CommandTarget("c1", ("true",))
-PLAN = ProbePlan(TARGET, Rules(interval_s=10.0, timeout_s=1.0, unhealthy_threshold=3))
-ACTION = Action(TARGET, 5.0)
+PLAN = ProbePlan(TARGET, ProbeRules(interval_s=10.0, timeout_s=1.0, unhealthy_threshold=3))
+ACTION = ResolvedAction(TARGET, 5.0)
 
 
 def _checkup(since: Verdict | None = None, **checks: Any) -> HealthAggregator:
     plans = Checks(**checks)
-    return HealthAggregator(plans, since=since or first_verdict(plans), now_s=0.0)
+    return HealthAggregator(plans, since=since or make_initial_verdict(plans), now_s=0.0)
 
 
 def _give(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[Verdict]:
@@ -79,10 +79,16 @@ def test_a_readiness_check_only_keeps_requests_away() -> None:
     ]
     assert checkup.verdict.message == "readiness_check: x"
     assert _health(_give(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
-    assert _give(checkup, "health_check", "y") == [blame_check(Health.UNHEALTHY, "health_check", "health_check: y")]
-    assert _give(checkup, "health_check", "") == [blame_check(Health.UNREADY, "readiness_check", "readiness_check: x")]
+    assert _give(checkup, "health_check", "y") == [
+        make_check_verdict(Health.UNHEALTHY, "health_check", "health_check: y")
+    ]
+    assert _give(checkup, "health_check", "") == [
+        make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: x")
+    ]
     assert _give(checkup, "readiness_check", "") == [Verdict(Health.HEALTHY)]
-    assert _give(checkup, "health_check", "z") == [blame_check(Health.DEGRADED, "health_check", "health_check: z")]
+    assert _give(checkup, "health_check", "z") == [
+        make_check_verdict(Health.DEGRADED, "health_check", "health_check: z")
+    ]
 
 
 def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> None:
@@ -116,7 +122,7 @@ def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
         pauses.append(checkup.pause_s("startup_check", at_s))
         assert checkup.record("startup_check", "b", at_s).health is Health.STARTING
     assert pauses == [1.0, 2.0, 4.0, START_INTERVAL_S, START_INTERVAL_S]
-    assert checkup.record("startup_check", "c", 21.0) == blame_check(
+    assert checkup.record("startup_check", "c", 21.0) == make_check_verdict(
         Health.UNHEALTHY, "startup_check", "startup_check: c"
     )
     slow = _checkup(startup=PLAN)
@@ -130,13 +136,13 @@ def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
 
 def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
     checkup = _checkup(post_start=ACTION, health=PLAN)
-    assert checkup.verdict == blame_check(Health.STARTING, "post_start", "post_start is running")
+    assert checkup.verdict == make_check_verdict(Health.STARTING, "post_start", "post_start is running")
     assert (checkup.awaits_post_start, checkup.due) == (True, ())
     assert checkup.record_post_start("", 1.0) == Verdict(Health.STARTING)
     assert (checkup.awaits_post_start, checkup.due) == (False, ("health_check",))
     assert _checkup(post_start=ACTION).record_post_start("", 1.0) == Verdict(Health.HEALTHY)
     failed = _checkup(post_start=ACTION).record_post_start("exit code 3", 1.0)
-    assert failed == blame_check(Health.UNHEALTHY, "post_start", "post_start: exit code 3")
+    assert failed == make_check_verdict(Health.UNHEALTHY, "post_start", "post_start: exit code 3")
     assert failed.awaits_post_start
 
 
@@ -155,7 +161,7 @@ def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
 def test_a_restarted_daemon_continues_with_the_check_that_was_due(
     health: Health, message: str, post_start: bool, due: tuple[str, ...]
 ) -> None:
-    since = adopt_verdict(TaskStatus(health=health, message=message))
+    since = restore_verdict_from_status(TaskStatus(health=health, message=message))
     checkup = _checkup(since, post_start=ACTION, startup=PLAN, health=PLAN, readiness=PLAN)
     assert checkup.verdict.health is health
     assert (checkup.awaits_post_start, checkup.due) == (post_start, due)
@@ -163,22 +169,28 @@ def test_a_restarted_daemon_continues_with_the_check_that_was_due(
 
 def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
     checkup = _checkup(
-        adopt_verdict(TaskStatus(health=Health.UNREADY, message="readiness_check: no")), health=PLAN, readiness=PLAN
+        restore_verdict_from_status(TaskStatus(health=Health.UNREADY, message="readiness_check: no")),
+        health=PLAN,
+        readiness=PLAN,
     )
-    assert _give(checkup, "health_check", "") == [blame_check(Health.UNREADY, "readiness_check", "readiness_check: no")]
+    assert _give(checkup, "health_check", "") == [
+        make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: no")
+    ]
     assert _give(checkup, "readiness_check", "no", "") == [
-        blame_check(Health.UNREADY, "readiness_check", "readiness_check: no"),
+        make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: no"),
         Verdict(Health.HEALTHY),
     ]
     # Whether an unhealthy container is ready must be found out first.
     checkup = _checkup(
-        adopt_verdict(TaskStatus(health=Health.UNHEALTHY, message="health_check: no")), health=PLAN, readiness=PLAN
+        restore_verdict_from_status(TaskStatus(health=Health.UNHEALTHY, message="health_check: no")),
+        health=PLAN,
+        readiness=PLAN,
     )
     assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
 
 
 def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
-    plan = await_first_pass(PLAN)
+    plan = defer_restart_until_first_pass(PLAN)
     checkup = _checkup(health=plan)
     seen = {at_s: checkup.record("health_check", "recovering", at_s).health for at_s in range(0, 7200, 10)}
     assert {health for at_s, health in seen.items() if at_s < READY_WITHIN_S} == {Health.STARTING}

@@ -10,7 +10,7 @@ import trio
 
 from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ImageRef
-from runtime.health.inferred_ports import list_image_ports, plan_wait
+from runtime.health.inferred_ports import list_image_ports, plan_port_wait
 from runtime.health.postgres_ping import is_rejecting
 
 
@@ -43,7 +43,7 @@ def plan(*, previous=None, declared=(), image=(), has_check=False, has_awaited=F
     expected = ExpectedPorts(
         replica="a", previous=known, declared=frozenset(declared), may_use_image=bool(image), **more
     )
-    return plan_wait(expected, frozenset(image), has_check=has_check, has_awaited=has_awaited)
+    return plan_port_wait(expected, frozenset(image), has_check=has_check, has_awaited=has_awaited)
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_without_a_reason_nothing_is_awaited(facts):
 )
 def test_the_wait_ends_when_no_further_port_is_likely(facts, seen, after_s):
     wait = plan(**facts)
-    assert next((each for each in range(100) if wait.is_listening(frozenset(seen), each)), None) == after_s
+    assert next((each for each in range(100) if wait.has_opened_all_ports(frozenset(seen), each)), None) == after_s
 
 
 def make_error(code):

@@ -19,7 +19,7 @@ from consensus.queries.apps.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
 from runtime.health.aggregation import Verdict
 from runtime.health.port_check import check_ports
-from runtime.health.port_verdict import LISTENS, Listener, PortEvaluator, PortTarget, SocketSnapshot
+from runtime.health.port_verdict import PORTS_OPEN_VERDICT, ListeningSocket, PortEvaluator, PortTarget, SocketSnapshot
 from runtime.health.sockets import inspect_sockets
 
 ADDRESS = "10.244.1.2"
@@ -29,7 +29,9 @@ def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=
     """Return the verdict after a sighting of `sockets`, such as ``tcp 0.0.0.0 80``, in each second."""
     ports = AwaitedPorts(replica="web-1", tcp=frozenset(tcp), udp=frozenset(udp), is_routed=is_routed)
     judge = PortEvaluator(PortTarget(ports, ADDRESS, port_map or {}), serves=serves, age_s=0, now_s=0)
-    listeners = frozenset(Listener(kind, ip_address(at), int(port)) for kind, at, port in map(str.split, sockets))
+    listeners = frozenset(
+        ListeningSocket(kind, ip_address(at), int(port)) for kind, at, port in map(str.split, sockets)
+    )
     for now_s in range(seconds + 1):
         judge.record_socket_snapshot(SocketSnapshot(listeners, cores * now_s), now_s)
         verdict = judge.judge(now_s)
@@ -75,15 +77,15 @@ def test_a_program_without_ports_says_so_after_some_seconds_and_never_has_a_wron
 
 
 def test_one_published_port_is_enough_but_each_route_needs_its_port():
-    assert judge_for(0, ["tcp :: 40500"], tcp=range(40_000, 50_000)) == LISTENS
-    assert judge_for(0, ["udp 0.0.0.0 53"], udp=[53]) == LISTENS
-    assert judge_for(0, [f"tcp {ADDRESS} 80", "tcp :: 81"], tcp=[80, 81], is_routed=True) == LISTENS
+    assert judge_for(0, ["tcp :: 40500"], tcp=range(40_000, 50_000)) == PORTS_OPEN_VERDICT
+    assert judge_for(0, ["udp 0.0.0.0 53"], udp=[53]) == PORTS_OPEN_VERDICT
+    assert judge_for(0, [f"tcp {ADDRESS} 80", "tcp :: 81"], tcp=[80, 81], is_routed=True) == PORTS_OPEN_VERDICT
     verdict = judge_for(21, ["tcp :: 80"], tcp=[80, 81], is_routed=True)
     assert verdict.message == "nothing listens on 81 in web-1; it listens on 80"
 
 
 def test_a_replica_that_serves_keeps_its_requests():
-    assert judge_for(10, ["tcp :: 80"], serves=True) == LISTENS
+    assert judge_for(10, ["tcp :: 80"], serves=True) == PORTS_OPEN_VERDICT
     assert judge_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
 
 

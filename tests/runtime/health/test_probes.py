@@ -19,7 +19,14 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.service import ServiceCheck
 from runtime.engine.base import ContainerState
-from runtime.health.plan import CommandTarget, GrpcTarget, HttpTarget, TcpTarget, check_plan, service_check_plan
+from runtime.health.plan import (
+    CommandTarget,
+    GrpcTarget,
+    HttpTarget,
+    TcpTarget,
+    make_probe_plan,
+    make_service_probe_plan,
+)
 from runtime.health.probes import ProbeResult, Probes
 from tests.runtime.fake_engine import FakeEngine
 
@@ -37,19 +44,19 @@ WEB = AppSpec(name="web", image="i", ports=[Port(container_port=53, protocol="ud
 
 
 def test_a_check_without_a_port_uses_the_apps_first_tcp_port() -> None:
-    http = check_plan(
+    http = make_probe_plan(
         HealthCheck(http=HttpProbe(path="/up", status="200,301-302")), CONTAINER, WEB.first_tcp_port
     ).target
     assert http == HttpTarget(
         address="127.0.0.1", port=12345, scheme="http", path="/up", statuses=((200, 200), (301, 302))
     )
-    assert check_plan(HealthCheck(tcp=TcpProbe(port=99)), CONTAINER, WEB.first_tcp_port).target == TcpTarget(
+    assert make_probe_plan(HealthCheck(tcp=TcpProbe(port=99)), CONTAINER, WEB.first_tcp_port).target == TcpTarget(
         "127.0.0.1", 99
     )
-    assert check_plan(HealthCheck(command="x"), CONTAINER, WEB.first_tcp_port).target == CommandTarget(
+    assert make_probe_plan(HealthCheck(command="x"), CONTAINER, WEB.first_tcp_port).target == CommandTarget(
         "c1", ("/bin/sh", "-c", "x")
     )
-    plan = service_check_plan(ServiceCheck(protocol="https", healthy_threshold=4), WEB, CONTAINER)
+    plan = make_service_probe_plan(ServiceCheck(protocol="https", healthy_threshold=4), WEB, CONTAINER)
     assert isinstance(plan.target, HttpTarget)
     assert (plan.target.scheme, plan.rules.healthy_threshold) == ("https", 4)
 
@@ -107,7 +114,7 @@ async def _server(answer: bytes | None) -> AsyncIterator[int]:
 
 def _target(port: int, **probe: Any) -> HttpTarget:
     container = msgspec.structs.replace(CONTAINER, port_map={80: port})
-    target = check_plan(HealthCheck(http=HttpProbe(**probe)), container, WEB.first_tcp_port).target
+    target = make_probe_plan(HealthCheck(http=HttpProbe(**probe)), container, WEB.first_tcp_port).target
     assert isinstance(target, HttpTarget)
     return target
 

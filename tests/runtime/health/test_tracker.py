@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from consensus.model.task import Health
-from runtime.health.plan import Rules
+from runtime.health.plan import ProbeRules
 from runtime.health.tracker import FIRST_PROBE_S, START_INTERVAL_S, HealthTracker
 
-CHECK = Rules(interval_s=30.0, timeout_s=5.0, unhealthy_threshold=3, start_period_s=60.0)
+CHECK = ProbeRules(interval_s=30.0, timeout_s=5.0, unhealthy_threshold=3, start_period_s=60.0)
 
 
 def _fail(tracker: HealthTracker, now_s: float) -> Health:
@@ -48,7 +48,7 @@ def test_an_adopted_container_keeps_its_health_until_probes_change_it(health: He
 
 
 def test_an_unhealthy_container_needs_the_threshold_of_passes() -> None:
-    rules = Rules(interval_s=1.0, timeout_s=1.0, healthy_threshold=2, unhealthy_threshold=2)
+    rules = ProbeRules(interval_s=1.0, timeout_s=1.0, healthy_threshold=2, unhealthy_threshold=2)
     tracker = HealthTracker(rules, started_at_s=0.0)
 
     def passes(now_s: float) -> Health:

@@ -19,7 +19,7 @@ from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from runtime.engine.base import ImageLayer, ImageRef, PullPolicy, StoredImage
 from runtime.engine.errors import ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import NoLogins, RegistryLogin
-from runtime.images.cleaner import MIN_AGE_S, RECHECK_S, ImageCleaner, missing_bytes
+from runtime.images.cleaner import MIN_AGE_S, RECHECK_S, ImageCleaner, compute_bytes_to_free
 from runtime.node.disks import Disk
 from runtime.registry.paths import to_engine_name
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest
@@ -293,4 +293,4 @@ async def test_an_image_on_the_disk_is_no_permission(bench: Bench, monkeypatch: 
 
 @pytest.mark.parametrize(("free", "missing"), [(100, 0), (15, 0), (14, 6), (0, 20)])
 def test_missing_space(free: int, missing: float) -> None:
-    assert missing_bytes(Disk(100, free), 0.15) == pytest.approx(missing)
+    assert compute_bytes_to_free(Disk(100, free), 0.15) == pytest.approx(missing)

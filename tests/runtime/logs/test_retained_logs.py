@@ -22,7 +22,7 @@ from runtime.engine.docker.json_file import json_files
 from runtime.logs.former_container import FormerContainer
 from runtime.logs.retained_logs import MAX_AGE_S, MAX_BYTES, MAX_LOGS, RetainedLogs
 from runtime.tasks.effects import Remove, Stop
-from runtime.tasks.former_container import former_container
+from runtime.tasks.former_container import identify_former_container
 from runtime.tasks.inputs import Succeeded
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.tasks.test_transitions import Bench, container
@@ -193,9 +193,9 @@ async def test_containers_of_forgotten_tasks_belong_to_the_app_that_their_label_
     unknown = replace(container("exited"), labels={labels.APP: "web", labels.NODE: "n1"})
     kept = RetainedLogs(tmp_path / "kept", namespace_of=lambda task: {"web": "shop"}.get(task.app))
     for app in ("web", "gone"):
-        found = former_container(f"{app}.2.aa", replace(unknown, labels={**unknown.labels, labels.APP: app}))
+        found = identify_former_container(f"{app}.2.aa", replace(unknown, labels={**unknown.labels, labels.APP: app}))
         await kept.keep(engine, "c1", found)
     (web,) = await kept.former(namespace="shop", app="web")
     assert (web.task.id, web.task.slot, web.task.node_id) == ("web.2.aa", 2, "n1")
     assert not kept.has("gone.2.aa")
-    assert former_container("strange", unknown) is None
+    assert identify_former_container("strange", unknown) is None

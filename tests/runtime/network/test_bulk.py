@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from runtime.network import bulk
-from runtime.network.bulk import Steps, Wait, transfer, with_idle_timeout
+from runtime.network.bulk import SocketWait, Steps, transfer, with_idle_timeout
 
 DATA = os.urandom(5_000_000)
 
@@ -25,14 +25,14 @@ def ends() -> Iterator[tuple[trio.socket.SocketType, trio.socket.SocketType]]:
 def _sending(connection: trio.socket.SocketType, data: bytes) -> Steps[None]:
     rest = memoryview(data)
     while rest:
-        yield Wait(connection, writable=True)
+        yield SocketWait(connection, writable=True)
         rest = rest[os.write(connection.fileno(), rest) :]
 
 
 def _receiving(connection: trio.socket.SocketType, count: int) -> Steps[bytes]:
     received = b""
     while len(received) < count:
-        yield Wait(connection, wanted_bytes=min(100_000, count - len(received)), gather_s=0.01)
+        yield SocketWait(connection, wanted_bytes=min(100_000, count - len(received)), gather_s=0.01)
         received += os.read(connection.fileno(), 100_000)
     return received
 
@@ -59,7 +59,7 @@ async def test_idle_and_cancelled_transfers_end(ends: tuple[trio.socket.SocketTy
 
     def silent(idle_s: float) -> Steps[None]:
         try:
-            yield Wait(ends[0], idle_s=idle_s)
+            yield SocketWait(ends[0], idle_s=idle_s)
         finally:
             ended.append(True)
 
@@ -78,7 +78,7 @@ async def test_steps_continue_without_a_connection_that_is_too_slow(
 
     def silent() -> Steps[None]:
         try:
-            yield Wait(ends[0])
+            yield SocketWait(ends[0])
         finally:
             closed.append(True)
 
@@ -111,7 +111,7 @@ async def test_long_transfers_let_others_begin(
 
     def endless() -> Steps[None]:
         while not is_over:
-            yield Wait(ends[0], writable=True)
+            yield SocketWait(ends[0], writable=True)
 
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:

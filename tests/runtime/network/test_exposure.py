@@ -111,7 +111,7 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
         assert first not in mesh._groups.sockets._wanted.get(("tcp", "::"), ())
         assert _is_refused("::1", first)
     await net.cluster.do(c.DeleteApp("web"))
-    await until(lambda: not mesh.own_numbers()["tcp"])
+    await until(lambda: not mesh.list_own_port_numbers()["tcp"])
     assert _is_refused("::1", first)
 
 

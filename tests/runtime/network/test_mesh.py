@@ -34,7 +34,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.state_machine import StateMachine
 from runtime.network.dial import Dialer
 from runtime.network.mesh import Mesh, MeshConfig
-from runtime.network.routes import Backend, service_routes
+from runtime.network.routes import Backend, compute_service_routes
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
@@ -61,7 +61,7 @@ class Net:
 
     def backends(self, service: str, host_port: int) -> list[str]:
         state = self.fsm.state
-        route = service_routes(state, state.services[service])[PublishedPort(host_port, "tcp")]
+        route = compute_service_routes(state, state.services[service])[PublishedPort(host_port, "tcp")]
         return [backend.task_id for backend in route.backends]
 
     async def start(self) -> None:

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.published_port import PublishedPort, number_ranges
+from consensus.model.published_port import PublishedPort, group_into_ranges
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.network import port_layout
 from runtime.network.frontends import PortGroup, port_number
 from runtime.network.group_sockets import open_socket
 from runtime.network.open_files import FileBudget
 from runtime.network.route_table import RouteTable
-from runtime.network.routes import Route, service_routes, shift_backend
+from runtime.network.routes import Route, compute_service_routes, offset_backend_port
 from tests.consensus.making import Feed, spec
 from tests.runtime.network.test_mesh import Net
 from tests.runtime.network.test_routes import serve
@@ -37,13 +37,13 @@ def port_range(count: int, *, first: int = FIRST, shift: int = 0, protocol: str 
 def routes_by_port(feed: Feed) -> dict:
     """The routes of the service `turn`, with each group taken apart."""
     routes = {}
-    for frontend, route in service_routes(feed.state, feed.state.services["turn"]).items():
+    for frontend, route in compute_service_routes(feed.state, feed.state.services["turn"]).items():
         if not isinstance(frontend, PortGroup):
             routes[frontend] = route
             continue
         for number in frontend.numbers:
             offset = number - port_number(frontend.first)
-            backends = tuple(shift_backend(feed.state, backend, offset) for backend in route.backends)
+            backends = tuple(offset_backend_port(feed.state, backend, offset) for backend in route.backends)
             routes[frontend.port(number)] = Route(route.service, route.policy, backends, route.weights)
     return routes
 
@@ -93,7 +93,7 @@ def test_a_range_is_two_frontends_and_reports_of_replicas_do_not_lay_it_out_agai
 
 @given(st.sets(st.integers(1, 40)))
 def test_ranges_have_exactly_the_numbers_and_never_touch(numbers: set[int]) -> None:
-    ranges = number_ranges(numbers)
+    ranges = group_into_ranges(numbers)
     assert [n for first, last in ranges for n in range(first, last + 1)] == sorted(numbers)
     assert all(last + 1 not in numbers for _, last in ranges)
 
@@ -135,7 +135,7 @@ async def test_ports_of_a_group_reach_their_container_ports_on_another_node(nurs
     await until(lambda: not mesh.taken)
     assert [await net.name_at("n2", FIRST + offset) for offset in (0, 7, 63)] == [b"c0", b"c7", b"c63"]
     await net.cluster.do(c.DeleteApp("turn"))
-    await until(lambda: not mesh.own_numbers()["tcp"])
+    await until(lambda: not mesh.list_own_port_numbers()["tcp"])
     with socket.socket() as client:
         assert client.connect_ex((net.addresses["n2"], FIRST)) == errno.ECONNREFUSED
 
@@ -145,7 +145,7 @@ async def test_a_udp_client_follows_its_replica_to_another_port(nursery: trio.Nu
     net = Net(nursery)
     await net.start()
     (task_id,) = await net.cluster.deploy(AppSpec(name="turn", image="i", ports=port_range(count)), "n1")
-    await until(lambda: len(net.meshes["n2"].own_numbers()["udp"]) == count)
+    await until(lambda: len(net.meshes["n2"].list_own_port_numbers()["udp"]) == count)
     with trio.socket.socket(type=socket.SOCK_DGRAM) as client:
         for _ in range(2):
             with trio.socket.from_stdlib_socket(open_socket(net.container_address, 0, "udp")) as server:

@@ -9,7 +9,7 @@ import pytest
 
 from consensus.model.published_port import PublishedPort
 from runtime.network.port_reporter import ports_in_use
-from runtime.network.proc_net import listening_tcp, listening_udp
+from runtime.network.proc_net import parse_listening_tcp_ports, parse_listening_udp_ports
 
 _REST = "00000000:00000000 00:00000000 00000000     0        0 21 1 0000000000000000 100 0 0 10 0"
 
@@ -36,14 +36,14 @@ def _lines(*sockets: tuple[str, str]) -> list[str]:
 )
 def test_only_sockets_on_overlapping_addresses_conflict(local: str, bind: str, taken: bool) -> None:
     expected = [PublishedPort(80, "tcp")] if taken else []
-    assert list(listening_tcp(_lines((local, "0A")), bind)) == expected
+    assert list(parse_listening_tcp_ports(_lines((local, "0A")), bind)) == expected
 
 
 def test_connected_sockets_take_no_port() -> None:
     tcp = _lines(("00000000:0016", "0A"), ("0100007F:0050", "01"))
-    assert list(listening_tcp(tcp, "0.0.0.0")) == [PublishedPort(22, "tcp")]
+    assert list(parse_listening_tcp_ports(tcp, "0.0.0.0")) == [PublishedPort(22, "tcp")]
     udp = _lines(("0100007F:0050", "01"), ("00000000:0035", "07"))
-    assert list(listening_udp(udp, "0.0.0.0")) == [PublishedPort(53, "udp")]
+    assert list(parse_listening_udp_ports(udp, "0.0.0.0")) == [PublishedPort(53, "udp")]
 
 
 @pytest.mark.parametrize(("kind", "protocol"), [(socket.SOCK_STREAM, "tcp"), (socket.SOCK_DGRAM, "udp")])

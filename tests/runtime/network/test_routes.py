@@ -15,7 +15,7 @@ from consensus.model.strategy import Canary
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from runtime.network.route_table import RouteTable
-from runtime.network.routes import Frontend, Route, ServiceAddress, restrict_to_node, service_routes
+from runtime.network.routes import Frontend, Route, ServiceAddress, compute_service_routes, restrict_to_node
 from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
 
@@ -23,7 +23,11 @@ RUNNING = TaskStatus(state=TaskState.RUNNING, health="healthy", ip_address="10.2
 
 
 def all_routes(feed: Feed) -> dict[Frontend, Route]:
-    return {frontend: r for s in feed.state.services.values() for frontend, r in service_routes(feed.state, s).items()}
+    return {
+        frontend: r
+        for s in feed.state.services.values()
+        for frontend, r in compute_service_routes(feed.state, s).items()
+    }
 
 
 def serve(feed: Feed, *apps: str) -> None:
@@ -170,7 +174,7 @@ def test_incremental_updates_equal_a_full_computation() -> None:
     rng = random.Random(1)
     for _ in range(3):
         feed, table, touched = Feed(), RouteTable("n1"), set[str]()
-        feed.fsm.on_touch(touched.update)
+        feed.fsm.add_app_change_listener(touched.update)
         for _ in range(400):
             before = dict(table.routes)
             feed(random_command(rng, feed.state))

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.network import OverlayMode
-from runtime.network.dns.clients import Clients
+from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.nft.compiler import RulesetCompiler
 from tests.consensus.making import Feed, facts
 from tests.runtime.network.nft.overlay_state import serve
@@ -15,7 +15,7 @@ from tests.support.row_visits import count_visits, find_growth, grow
 
 def test_a_start_visits_no_more_rows_among_ten_times_the_apps():
     feed, compiler, touched, counts = Feed(), RulesetCompiler("n1"), set(), []
-    feed.fsm.on_touch(touched.update)
+    feed.fsm.add_app_change_listener(touched.update)
     about = replace(facts(1, engine="docker"), overlay=OverlayMode.VXLAN)
     feed.accepted(c.AddNode("n1", about), c.StartNode("n1", boot_id="b", facts=about))
     for number, numbers in enumerate((range(6), range(6, 60)), 2):
@@ -25,7 +25,7 @@ def test_a_start_visits_no_more_rows_among_ten_times_the_apps():
         (task_id,) = serve(feed, f"new-{number}", {f"10.244.0.{number}": "n1"}, host_port=8080 + number)
         with count_visits() as visits:
             after = compiler.update(feed.state, touched, {})
-            Clients(feed.state).describe(feed.state, feed.state.tasks[task_id])
+            ClientIdentifier(feed.state).describe(feed.state, feed.state.tasks[task_id])
         assert after.chains.keys() > before.chains.keys()
         counts.append(visits)
     assert not find_growth(*counts)

@@ -24,9 +24,9 @@ from consensus import commands as c
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.data_mounts.plan import data_plan
+from runtime.data_mounts.plan import plan_data_mounts
 from runtime.network.dns import names
-from runtime.network.dns.clients import Clients
+from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.frontends import first_port, port_number
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.route_table import RouteTable
@@ -240,7 +240,7 @@ class Scene:
         """All that decides what the shop's containers find, mount and run."""
         state, seen = self.state, {}
         for address in (WEB, DB):
-            client = Clients(state).at(state, address)
+            client = ClientIdentifier(state).at(state, address)
             for name in (*OWN_NAMES, *FOREIGN_NAMES):
                 found = names.targets(state, set(), name, client)
                 seen["name", address, name] = found and [(each.address, list(each.ports)) for each in found]
@@ -258,7 +258,7 @@ class Scene:
         for task in state.tasks.values():
             spec = state.resolve_spec(task)
             if spec.namespace == "shop":
-                seen["container", task.id] = task, spec, data_plan(spec, Path("/files"))
+                seen["container", task.id] = task, spec, plan_data_mounts(spec, Path("/files"))
                 seen["image", task.id] = state.find_held_image(spec.pinned_image, "shop")
             else:
                 used = [("volumes", spec.volumes), ("secrets", spec.secrets), ("config_files", spec.configs)]
@@ -311,7 +311,7 @@ def test_no_write_of_a_tenant_changes_another_one(wiring, levels):
 
     async def check(writes):
         scene, compiler, touched = await Scene().set_up(*levels), RulesetCompiler("node-1"), set()
-        scene.world.fsm.on_touch(touched.update)
+        scene.world.fsm.add_app_change_listener(touched.update)
         compiler.update(scene.state, (), {})
         wiring.load(compiler, whole=True)
         before, (arrivals, exposed) = scene.observe(), scene.follow_packets(wiring)

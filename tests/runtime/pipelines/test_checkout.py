@@ -11,7 +11,7 @@ import pytest
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_trigger import PipelineTriggers
-from runtime.pipelines.checkout import Extras, Repository, _encode_login
+from runtime.pipelines.checkout import CheckoutOptions, Repository, _make_auth_headers
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.user_urls import UserUrls
 from tests.support.git_server import GitServer
@@ -48,7 +48,7 @@ async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pyt
         async def show(line: str) -> None:
             lines.append(line)
 
-        without = Extras(submodules=False, lfs=False)
+        without = CheckoutOptions(submodules=False, lfs=False)
         git.add_submodule("theme", "../missing.git", old)
         git.push("Four", {".gitattributes": "*.bin filter=lfs diff=lfs merge=lfs -text\n"})
         await _at(git.url).check_out("main", None, _new(tmp_path / "modules"), show, without)
@@ -138,5 +138,5 @@ async def test_a_repository_with_sha256(tmp_path: Path, monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize(("host", "user"), [("bitbucket.org", "x-token-auth"), ("github.com", "x-access-token")])
 def test_a_bare_token_has_the_user_that_its_server_wants(host: str, user: str) -> None:
-    header = _encode_login("token", f"https://{host}/ann/web")["Authorization"]
+    header = _make_auth_headers("token", f"https://{host}/ann/web")["Authorization"]
     assert base64.b64decode(header.removeprefix("Basic ")).decode() == f"{user}:token"

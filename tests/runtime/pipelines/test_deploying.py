@@ -11,7 +11,7 @@ import trio
 from consensus.commands import AnyCommand
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, PipelineRun
-from consensus.replica.watch import Watch
+from consensus.replica.watch import AppliedIndexWatch
 from runtime.pipelines.deploying import deploy
 from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed
@@ -20,7 +20,12 @@ _RUN = PipelineRun(id="run-1", pipeline="web", namespace="default", number=1, re
 
 
 async def test_it_waits_for_other_deployments_of_the_app(autojump_clock: trio.abc.Clock) -> None:
-    watch, lines, reports, rollouts = Watch(), list[str](), list[AnyCommand](), ["update", "update", "rollback", ""]
+    watch, lines, reports, rollouts = (
+        AppliedIndexWatch(),
+        list[str](),
+        list[AnyCommand](),
+        ["update", "update", "rollback", ""],
+    )
 
     async def add(run_id: str, step: str, shown: list[str]) -> None:
         lines.extend(shown)

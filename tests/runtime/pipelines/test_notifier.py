@@ -23,7 +23,7 @@ from consensus.outcomes import RunStarted
 from runtime.pipelines.logs import RunLogs
 from runtime.pipelines.notice import Notice, commit_status
 from runtime.pipelines.notifier import Notifier
-from runtime.pipelines.poster import NotTaken, Poster
+from runtime.pipelines.poster import NoticePoster, NotTaken
 from runtime.user_urls import UserUrls
 from tests.consensus.making import Feed
 from tests.support.notice_receiver import COMMIT, REPOSITORY, Receiver
@@ -51,7 +51,7 @@ def _notifier(feed: Feed, node_id: str, logs: RunLogs, *pauses_s: float) -> Noti
 
     return Notifier(
         feed.fsm,
-        Poster(LOCAL),
+        NoticePoster(LOCAL),
         node_id=node_id,
         secret=_secret,
         logs=logs,
@@ -156,13 +156,13 @@ async def test_the_pause_that_a_server_asks_for_is_kept(
 ) -> None:
     feed, times_s = _feed(receiver, "github"), []
 
-    async def post(self: Poster, notice: Notice) -> None:
+    async def post(self: NoticePoster, notice: Notice) -> None:
         if notice.target == "status_config":
             times_s.append(trio.current_time())
             if len(times_s) == 1:
                 raise NotTaken("status 403", temporary=True, retry_after_s=0.2)
 
-    monkeypatch.setattr(Poster, "post", post)
+    monkeypatch.setattr(NoticePoster, "post", post)
     _begun(feed)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_notifier(feed, "n1", RunLogs(tmp_path), 0.0).run)
@@ -200,7 +200,7 @@ async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: R
 async def test_nothing_is_sent_to_this_machine(receiver: Receiver, host: str) -> None:
     notice = Notice("webhook_url", receiver.url.replace("127.0.0.1", host), {}, b"{}")
     with pytest.raises(NotTaken, match="URLs may not lead to the node itself"):
-        await Poster(UserUrls()).post(notice)
+        await NoticePoster(UserUrls()).post(notice)
     assert not receiver.taken
 
 
@@ -232,4 +232,4 @@ def test_where_the_status_of_a_commit_is_set(kind: Any, repository: str, api_url
 )
 async def test_what_cannot_be_sent_is_no_crash(url: str, token: str, expected: str) -> None:
     with pytest.raises(NotTaken, match=expected):
-        await Poster(LOCAL).post(Notice("webhook_url", url, {"Authorization": f"Bearer {token}"}, b"{}"))
+        await NoticePoster(LOCAL).post(Notice("webhook_url", url, {"Authorization": f"Bearer {token}"}, b"{}"))

@@ -36,7 +36,7 @@ def _feed() -> Feed:
 
 def test_each_pipeline_is_polled_by_one_node() -> None:
     state = _feed().state
-    shares = [{one.name for one in poller.polled_by(state, node_id)} for node_id in state.nodes]
+    shares = [{one.name for one in poller.list_pipelines_polled_by(state, node_id)} for node_id in state.nodes]
     assert all(shares)
     assert sorted(name for share in shares for name in share) == sorted({*state.pipelines} - {"web-0"})
 
@@ -158,7 +158,7 @@ async def test_a_look_that_was_asked_for_finds_files_that_a_force_push_dropped(
             return decided[-1]
 
         monkeypatch.setattr(made, "check_once", look_then_trust)
-        await made.poll_once("web")
+        await made.request_poll("web")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(made.run)
             with trio.fail_after(60):
@@ -198,7 +198,7 @@ async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Pa
         made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
 
         async def look() -> Pipeline:
-            (pipeline,) = poller.polled_by(feed.state, "n1")
+            (pipeline,) = poller.list_pipelines_polled_by(feed.state, "n1")
             await made.check_once(pipeline)
             return feed.state.pipelines["blog/blog"]
 

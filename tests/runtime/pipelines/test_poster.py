@@ -17,7 +17,7 @@ from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from runtime.pipelines.notice import Notice, commit_status
-from runtime.pipelines.poster import NotTaken, Poster
+from runtime.pipelines.poster import NoticePoster, NotTaken
 
 COMMIT = "1" * 40
 KINDS = ("github", "gitea", "forgejo", "gitlab")
@@ -43,7 +43,7 @@ class Server:
     async def post(self, notice: Notice) -> NotTaken | None:
         urls: Any = self
         try:
-            await Poster(urls).post(notice)
+            await NoticePoster(urls).post(notice)
         except NotTaken as error:
             return error
         return None

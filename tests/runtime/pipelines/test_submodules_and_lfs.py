@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from runtime.pipelines import git_urls
-from runtime.pipelines.checkout import ExtraFailed, Extras, Repository
+from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed, Repository
 from runtime.user_urls import UserUrls
 from tests.support.git_server import GitServer, needs_lfs
 
@@ -27,7 +27,7 @@ async def check_out(git: GitServer, parent: Path, login: str = "", *, personal: 
     folder = parent / f"checkout-{len(os.listdir(parent))}"
     folder.mkdir()
     repository = Repository(git.url, login, UserUrls([ip_network("127.0.0.1/32")]), personal=personal)
-    await repository.check_out("main", None, folder, ignore, Extras(**extras))
+    await repository.check_out("main", None, folder, ignore, CheckoutOptions(**extras))
     return folder
 
 

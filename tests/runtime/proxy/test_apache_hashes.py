@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.proxy.apache_hashes import script
+from runtime.proxy.apache_hashes import render_lua_script
 from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import parse_users
 from tests.support.waiting import wait_until
@@ -55,7 +55,7 @@ def test_logins_with_hashes_of_apache(tmp_path: Path) -> None:
     hashes = {f"user{number}": apr1(password) for number, password in enumerate(PASSWORDS)}
     hashes["o'b \"$x"] = "{SHA}" + base64.b64encode(hashlib.sha1(b"old").digest()).decode()
     users = parse_users("\n".join(f"{name}:{value}" for name, value in hashes.items()).encode())
-    (tmp_path / "hashes.lua").write_text(script({"shop:web": users, "other": users[:1]}))
+    (tmp_path / "hashes.lua").write_text(render_lua_script({"shop:web": users, "other": users[:1]}))
     (tmp_path / "haproxy.cfg").write_text(CONFIG.format(folder=tmp_path))
     with subprocess.Popen(
         [find_program(), "-W", "-S", f"{tmp_path}/master", "-f", tmp_path / "haproxy.cfg"]

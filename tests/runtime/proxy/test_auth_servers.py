@@ -21,7 +21,7 @@ from consensus.model.node import ConditionKind
 from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
-from runtime.proxy.route_targets import app_targets
+from runtime.proxy.route_targets import build_app_targets
 from tests.consensus.making import ADMIN
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
 from tests.runtime.proxy.test_driver import SHOP, Load, proxies
@@ -53,7 +53,7 @@ async def find(url, server=None, *, app=None, before=(), address="10.244.0.3"):
         await cluster.do(command)
     await run(cluster, AppSpec(**{"name": "sso", "namespace": "shop", "image": "i", **(server or {})}), address)
     key = await run(cluster, guarded(url, namespace="shop", **(app or {})), "10.244.0.2")
-    (target,) = app_targets(cluster.fsm.state, cluster.fsm.state.apps[key])
+    (target,) = build_app_targets(cluster.fsm.state, cluster.fsm.state.apps[key])
     assert not (target.verifier.problem and target.verifier.backends)
     return target.verifier.problem or ([each.port for each in target.verifier.backends], target.verifier.target)
 

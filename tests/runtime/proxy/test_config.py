@@ -17,7 +17,7 @@ from runtime.network.policy_check import AllowedClients
 from runtime.network.routes import Backend
 from runtime.proxy.config import Access, Config, ListenSettings, NodeEnvironment, compile_config
 from runtime.proxy.encoding import quote_format_literal, quote_word
-from runtime.proxy.forward_auth import name_backend
+from runtime.proxy.forward_auth import name_verifier_backend
 from runtime.proxy.haproxy import find_program
 from runtime.proxy.htpasswd import User, parse_users
 from runtime.proxy.login import NO_LOGINS, Logins
@@ -52,7 +52,7 @@ def compiled(
     max_connections: int = 100,
 ) -> Config:
     backends = {each.name: [replica.backend for replica in each.replicas] for each in targets}
-    backends |= {name_backend(each): each.verifier.backends for each in targets if each.verifier}
+    backends |= {name_verifier_backend(each): each.verifier.backends for each in targets if each.verifier}
     return compile_config(
         targets,
         listening=ListenSettings(

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.model.forward_auth import ForwardAuth
 from consensus.model.route_login import RouteLogin
 from runtime.network.routes import Backend
-from runtime.proxy.auth_servers import Verifier
+from runtime.proxy.auth_servers import ResolvedAuthServer
 from tests.runtime.proxy.test_answers import HTTP, HTTPS
 from tests.runtime.proxy.test_config import compiled, target
 from tests.runtime.proxy.test_guards import proxy
@@ -88,7 +88,7 @@ def guarded(name, app_port, ports, *, route=None, **auth):
     login = RouteLogin(forward=ForwardAuth(**{"url": URL, **auth}))
     backends = tuple(Backend(f"sso.{i}.0a", "n1", 9091, "127.0.0.1", port) for i, port in enumerate(ports))
     own = target(name, ports=(app_port,), domain=f"{name}.test", login=login, **(route or {}))
-    return replace(own, verifier=Verifier(backends=backends))
+    return replace(own, verifier=ResolvedAuthServer(backends=backends))
 
 
 def send(server, host, answer, path="/", *, method="GET", body=None, headers=None):

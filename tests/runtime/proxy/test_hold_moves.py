@@ -12,7 +12,7 @@ from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.task import Health, TaskState
 from consensus.model.volume_group import VolumePolicy
-from consensus.queries.volumes.volume_groups import list_placed_users
+from consensus.queries.volumes.volume_groups import list_placed_group_tasks
 from hivemind.orchestrator.apps import replicas, rolling
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -49,7 +49,7 @@ class Site(Cluster):
             yield from (c.ReportMirror(group.id, group.epoch, m.node_id) for m in group.mirrors if not m.current)
             if group.handover and not group.is_stopping:
                 yield c.StopForHandover(group.id, group.epoch, group.handover.since_s)
-            elif group.handover and not list_placed_users(state, group):
+            elif group.handover and not list_placed_group_tasks(state, group):
                 names = {name: f"hivemind_pool-{name}-{self.fsm.index}" for name in group.volumes}
                 yield c.FinishHandover(group.id, group.epoch, group.handover.since_s, names)
         for task in state.tasks.values():
@@ -85,12 +85,12 @@ def test_requests_wait_exactly_while_the_app_or_its_database_does_not_serve(move
     for seed in range(12):
         site = Site(("started", "healthy")[seed % 2], **({"copies": 2} if move in ("handover", "drain") else {}))
         chance, table, touched, history = random.Random(seed), TargetTable(), {"web"}, []
-        site.fsm.on_touch(touched.update)
+        site.fsm.add_app_change_listener(touched.update)
         old = {task.id for app in apps.split() for task in site.tasks(app)}
         for app in apps.split():
             site.begin(move, app)
         while True:
-            table.update(site.state, table.affected(site.state, touched))
+            table.update(site.state, table.find_affected_apps(site.state, touched))
             touched.clear()
             assert bool(table.targets[0].hold) is not all(map(site.serves, VOLUMES)), (seed, history[-3:])
             if not (steps := sorted(site.list_steps(), key=repr)):

@@ -11,7 +11,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.queries.network.endpoints import is_endpoint
 from runtime.proxy.drain import choose_drain_timeout_s
-from runtime.proxy.route_targets import Hold, TargetTable
+from runtime.proxy.route_targets import HoldReason, TargetTable
 from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
 
@@ -23,16 +23,16 @@ class Stack:
 
     def __init__(self, subject, condition="started"):
         self.feed, self.subject, self._table, self._touched = overlay_cluster(), subject, TargetTable(), set()
-        self.feed.fsm.on_touch(self._touched.update)
+        self.feed.fsm.add_app_change_listener(self._touched.update)
         api = {"depends_on": [Dependency(app="db", condition=condition)]}
         web = {"depends_on": [Dependency(app="api")], "routes": ROUTES}
         for number, (name, fields) in enumerate({"db": {}, "api": api, "web": web}.items(), 2):
             serve(self.feed, name, {f"10.244.0.{number}": "n2" if name == subject else "n1"}, **fields)
         self.task = self.feed.tasks(subject)[0].id
-        assert self.read_hold() is Hold.NONE
+        assert self.read_hold() is HoldReason.NONE
 
     def read_hold(self):
-        self._table.update(self.feed.state, self._table.affected(self.feed.state, self._touched))
+        self._table.update(self.feed.state, self._table.find_affected_apps(self.feed.state, self._touched))
         self._touched.clear()
         return self._table.targets[0].hold
 
@@ -70,32 +70,32 @@ EVENTS = {
 
 
 @pytest.mark.parametrize("event", EVENTS)
-@pytest.mark.parametrize(("subject", "hold"), [("web", Hold.FOR_REPLICA), ("db", Hold.FOR_DEPENDENCY)])
+@pytest.mark.parametrize(("subject", "hold"), [("web", HoldReason.FOR_REPLICA), ("db", HoldReason.FOR_DEPENDENCY)])
 def test_requests_wait_only_for_a_replica_that_is_expected(subject, hold, event):
     stack, (cause, is_held) = Stack(subject), EVENTS[event]
     cause(stack)
-    assert stack.read_hold() is (hold if is_held else Hold.NONE)
+    assert stack.read_hold() is (hold if is_held else HoldReason.NONE)
 
 
 def test_requests_do_not_wait_for_a_migration():
     stack = Stack("db", "completed")
     stack.remove()
-    assert stack.read_hold() is Hold.NONE
+    assert stack.read_hold() is HoldReason.NONE
 
 
 def test_requests_do_not_wait_for_the_first_start():
     feed, table = overlay_cluster(), TargetTable()
     feed.accepted(c.DeployApp(spec(ports=[Port(80)], routes=ROUTES)))
     table.update(feed.state, ["web"])
-    assert table.targets[0].hold is Hold.NONE
+    assert table.targets[0].hold is HoldReason.NONE
 
 
 def test_a_broken_app_does_not_wait_for_its_database():
     stack = Stack("db")
     stack.feed.report(running(health=Health.UNHEALTHY), stack.feed.tasks("web")[0].id)
-    assert stack.read_hold() is Hold.NONE
+    assert stack.read_hold() is HoldReason.NONE
     stack.remove()
-    assert stack.read_hold() is Hold.NONE
+    assert stack.read_hold() is HoldReason.NONE
 
 
 def test_a_database_stays_reachable_while_it_waits_for_open_requests():

@@ -26,7 +26,7 @@ from consensus.model.task import Health
 from runtime.proxy import assembly, drain, driver, holding
 from runtime.proxy.config import NodeEnvironment
 from runtime.proxy.gate import ResponseGate
-from runtime.proxy.route_targets import Hold
+from runtime.proxy.route_targets import HoldReason
 from runtime.proxy.workers import list_streams
 from tests.runtime.proxy.test_connections import UPGRADE, add_app, close_at_the_end, echoes, send, start_web, until
 from tests.runtime.proxy.test_driver import SHOP, proxies, web
@@ -60,7 +60,7 @@ class Site:
     async def deploy(self, port=None, **route):
         (self.task,) = await self.net.deploy(replace(web(domain=self.domain, **route), name=self.name, replicas=1))
         await self.start(port)
-        await self.wait_for_proxy(Hold.NONE, [self.task])
+        await self.wait_for_proxy(HoldReason.NONE, [self.task])
         return self
 
     async def start(self, port=None):
@@ -71,7 +71,7 @@ class Site:
 
     async def interrupt(self):
         self.task = await replace_task(self.net, self.task)
-        await self.wait_for_proxy(Hold.FOR_REPLICA, [])
+        await self.wait_for_proxy(HoldReason.FOR_REPLICA, [])
 
     async def wait_for_proxy(self, hold, replicas):
         async def is_applied():
@@ -292,7 +292,7 @@ async def test_the_wait_is_bounded_without_the_daemon_and_once_for_each_interrup
             assert await read_status(await site.request()) == 503
             if not is_daemon_down:
                 await site.start()
-                await site.wait_for_proxy(Hold.NONE, [site.task])
+                await site.wait_for_proxy(HoldReason.NONE, [site.task])
 
         async def is_logged():
             return (net.folder / "n1.log").read_text().count("total_ms") == 4
@@ -311,7 +311,7 @@ async def test_a_dependency_that_never_returns_does_not_lock_out_impatient_clien
         task, _ = await start_web(net, depends_on=[Dependency(app="db")], routes=routes)
         site, status = Site(net), None
         await replace_task(net, database)
-        await site.wait_for_proxy(Hold.FOR_DEPENDENCY, [task])
+        await site.wait_for_proxy(HoldReason.FOR_DEPENDENCY, [task])
         while status is None:
             async with await site.request() as stream:
                 with trio.move_on_after(0.3):
@@ -364,7 +364,7 @@ async def test_a_database_stops_after_the_open_requests_and_new_ones_wait_for_it
         await net.cluster.do(RemoveTasks([database]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(net.drains["n1"].wait, database)
-            await site.wait_for_proxy(Hold.FOR_DEPENDENCY, [task])
+            await site.wait_for_proxy(HoldReason.FOR_DEPENDENCY, [task])
             held = await site.request()
             await trio.sleep(3 * drain._POLL_S)
             assert nursery.child_tasks
@@ -376,7 +376,7 @@ async def test_a_database_stops_after_the_open_requests_and_new_ones_wait_for_it
         port = net.cluster.task(task).status.port_map[80]
         await net.running(task, port, Health.UNHEALTHY)
         await net.running(await replace_task(net, database), 1)
-        await site.wait_for_proxy(Hold.FOR_RECOVERY, [])
+        await site.wait_for_proxy(HoldReason.FOR_RECOVERY, [])
         await site.wait_for_open(1)
         await net.running(task, port)
         assert await read_status(held) == 200

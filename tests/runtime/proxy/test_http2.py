@@ -29,7 +29,7 @@ from h2.events import (
 from h2.exceptions import StreamClosedError
 
 from runtime.proxy.haproxy import find_program
-from runtime.proxy.prober import Prober, Request
+from runtime.proxy.prober import Prober, ProbeRequest
 from tests.lab.engines import why_no_releases
 from tests.runtime.proxy.test_answers import HOST, HTTP, HTTPS
 from tests.runtime.proxy.test_config import target
@@ -239,7 +239,8 @@ def test_a_replica_that_resets_probes_is_observed_at_any_place_in_a_round(addres
     """The probes of a round share a connection. Without a result, a domain would stay `unknown`."""
     paths, statuses = ["/grpc", "/grpc", "/", "/grpc", "/"], []
     requests = [
-        Request(target=path, host=HOST, path=path, port=port, is_secure=port == HTTPS, is_quiet=True) for path in paths
+        ProbeRequest(target=path, host=HOST, path=path, port=port, is_secure=port == HTTPS, is_quiet=True)
+        for path in paths
     ]
     trio.run(Prober(address).probe, requests, lambda request, probe: statuses.append(probe and probe.status))
     assert sorted(statuses, key=str) == [200, 200, 502, 502, 502]

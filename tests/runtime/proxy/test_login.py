@@ -28,7 +28,7 @@ from consensus.model.setting import Setting
 from consensus.model.user import User
 from runtime.proxy import login_streams
 from runtime.proxy.login import SESSION_COOKIE, STATE_COOKIE, Logins
-from runtime.proxy.login_tokens import derive_key, make_return_url, make_subject, read_ticket, sign
+from runtime.proxy.login_tokens import derive_key, make_return_url, make_session_subject, sign, verify_ticket
 from tests.runtime.proxy.test_answers import HTTP, HTTPS
 from tests.runtime.proxy.test_config import compiled, target
 from tests.runtime.proxy.test_driver import ANY_CERTIFICATE, _issue, proxies
@@ -90,7 +90,7 @@ def site(tmp_path_factory):
     folder = tmp_path_factory.mktemp("login")
     bundle = self_signed("any.test")
     (folder / "own.pem").write_text(bundle.chain + bundle.key)
-    members = {"staff": frozenset(map(make_subject, (ANN, BOB))), "ops": frozenset({make_subject(ANN)})}
+    members = {"staff": frozenset(map(make_session_subject, (ANN, BOB))), "ops": frozenset({make_session_subject(ANN)})}
     logins = Logins(key=KEY, domain="hive.test", members=members, revoked=frozenset({"ended"}))
     with echo() as port:
         targets = [
@@ -129,14 +129,14 @@ def read_cookie(answer):
 def begin(address, url, user=ANN, *, age_s=0.0):
     """Returns the URL with the code, and the browser's cookie."""
     answer = ask(address, url, PAGE)
-    ticket = read_ticket(answer.headers["location"].partition("?ticket=")[2], key=KEY, now_s=time.time())
+    ticket = verify_ticket(answer.headers["location"].partition("?ticket=")[2], key=KEY, now_s=time.time())
     times = {"expires_at_s": time.time() + 3600, "now_s": time.time() - age_s}
     back = make_return_url(ticket, user, token_id="t1", key=KEY, random=secrets.token_hex(16), **times)
     return back, {"cookie": read_cookie(answer)}
 
 
 def session(host="wiki.test", user=ANN, *, token="t1", left_s=3600, key=KEY, kind="session"):
-    fields = f"{int(time.time() + left_s)}.{token}.{make_subject(user)}"
+    fields = f"{int(time.time() + left_s)}.{token}.{make_session_subject(user)}"
     return {"cookie": f"{SESSION_COOKIE}={sign(key, kind, host, fields)}"}
 
 
@@ -187,7 +187,7 @@ def test_a_code_works_once_within_a_minute_in_its_browser_and_domain(site):
     assert not logs_in(*begin(site, "https://wiki.test/", age_s=61))
     url, own = begin(site, "https://wiki.test/")
     assert not logs_in(url.replace("wiki.test", "www.wiki.test"), own)
-    assert not logs_in(url.replace(make_subject(ANN), make_subject(BOB)), own)
+    assert not logs_in(url.replace(make_session_subject(ANN), make_session_subject(BOB)), own)
     assert not logs_in("https://wiki.test/?hivemind_code=", own)
     assert not logs_in("https://wiki.test/?hivemind_code=&a=1", session())
 
@@ -213,7 +213,7 @@ def test_only_a_present_member_with_a_signed_session_of_this_domain_passes(site)
         session(key=bytes(32)),
         session(kind="code"),
         *({"cookie": good[:end]} for end in (len(SESSION_COOKIE) + 1, -1, -64, -65)),
-        {"cookie": good.replace(make_subject(ANN), make_subject(BOB))},
+        {"cookie": good.replace(make_session_subject(ANN), make_session_subject(BOB))},
         {"cookie": good.replace("=", "=9")},
         {"cookie": good + "0"},
         {"remote-user": "bob"},

@@ -14,13 +14,13 @@ from consensus.model.route_login import RouteLogin
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.proxy import config
-from runtime.proxy.assembly import ThisNode, assemble
+from runtime.proxy.assembly import ProxyNodeFacts, assemble
 from runtime.proxy.memo import Memo
 from tests.consensus.making import CLUSTER
 from tests.runtime.proxy.test_config import _HASH, target
 
 USERS = {}
-NODE = ThisNode(
+NODE = ProxyNodeFacts(
     node_id="n1",
     addresses=("127.0.0.1",),
     api="http://127.0.0.1:4483",

@@ -9,12 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from runtime.proxy.prober import TIMEOUT_S
-from runtime.proxy.route_health import BUCKET_S, RECHECK_S, Probe, RouteWatch
+from runtime.proxy.route_health import BUCKET_S, RECHECK_S, ProbeResult, RouteHealthTracker
 
 
 def live(duration_s, *, rate, of_visitors, of_probe, seed=0):
     """Yield the time and the verdict each second. `of_visitors` is their share of errors by the second."""
-    rng, watch, probe, probed_s = random.Random(seed), RouteWatch(), None, 0
+    rng, watch, probe, probed_s = random.Random(seed), RouteHealthTracker(), None, 0
     for now_s in range(duration_s):
         if ends_bucket := now_s % BUCKET_S == 0:
             times_s = [now_s - rng.random() * BUCKET_S for _ in range(int(rate * BUCKET_S + rng.random()))]
@@ -23,7 +23,7 @@ def live(duration_s, *, rate, of_visitors, of_probe, seed=0):
         is_suspect = watch.verdict is not None and not watch.verdict.is_lasting
         if probe is None and (ends_bucket or (is_suspect and now_s - probed_s >= RECHECK_S)):
             probed_s, (status, took_s) = now_s, of_probe(now_s, rng)
-            probe = Probe(status, now_s, now_s + took_s)
+            probe = ProbeResult(status, now_s, now_s + took_s)
         if probe is not None and probe.ended_s < now_s + 1:
             watch.record_probe(probe)
             probe = None

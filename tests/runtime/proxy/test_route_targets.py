@@ -21,7 +21,7 @@ from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.proxy.route_targets import TargetTable, app_targets
+from runtime.proxy.route_targets import TargetTable, build_app_targets
 from tests.runtime.local_cluster import NODE, LocalCluster
 
 SHOP = HttpRoute(domain="shop.example.com")
@@ -39,12 +39,12 @@ class Table:
         self._fsm = cluster.fsm
         self._touched: set[str] = set()
         self._table = TargetTable()
-        self._fsm.on_touch(self._touched.update)
+        self._fsm.add_app_change_listener(self._touched.update)
 
     def update(self) -> bool:
         touched, state = set(self._touched), self._fsm.state
         self._touched.clear()
-        return not self._table.update(state, self._table.affected(state, touched)).is_empty
+        return not self._table.update(state, self._table.find_affected_apps(state, touched)).is_database_empty
 
     def ports(self) -> list[list[int]]:
         """Of the replicas of each route."""
@@ -90,7 +90,7 @@ async def test_each_version_gets_requests_at_the_port_of_its_own_route() -> None
     await report(cluster, old)
     await report(cluster, new)
     state = cluster.fsm.state
-    (target,) = app_targets(state, state.apps["web"])
+    (target,) = build_app_targets(state, state.apps["web"])
     assert {each.backend.task_id: each.backend.port for each in target.replicas} == {old: 8000, new: 9000}
 
 

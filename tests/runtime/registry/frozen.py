@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from runtime.network.bulk import Steps, Wait
+from runtime.network.bulk import SocketWait, Steps
 
 
 class _Stream:
@@ -27,11 +27,11 @@ class _Stream:
     def sending(self, data: bytes) -> Steps[None]:
         rest = memoryview(data)
         while rest:
-            yield Wait(self._connection.socket, writable=True)
+            yield SocketWait(self._connection.socket, writable=True)
             rest = rest[os.write(self._connection.socket.fileno(), rest) :]
 
     def receiving(self) -> Steps[bytes]:
-        yield Wait(self._connection.socket)
+        yield SocketWait(self._connection.socket)
         return os.read(self._connection.socket.fileno(), 65536)
 
     async def send_eof(self) -> None:

@@ -20,7 +20,7 @@ from runtime.registry.content import Content
 from runtime.registry.digests import compute_digest
 from runtime.registry.maintenance import RegistryMaintenance
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
-from runtime.registry.server import ContentServer
+from runtime.registry.server import PeerBlobServer
 from tests.consensus.making import founded_machine
 from tests.runtime.local_cluster import FACTS
 from tests.runtime.peer_net import PeerNet
@@ -60,7 +60,7 @@ class RegistryNode:
             now_s=cluster.now_s,
         )
         self.content.blobs = Blobs(folder / name, lambda: self.min_free)  # Whatever the disk of this machine has left.
-        ContentServer(self.content).serve(cluster.net.channel(name).nodes)
+        PeerBlobServer(self.content).serve(cluster.net.channel(name).nodes)
         self.upkeep = RegistryMaintenance(
             name, cluster.fsm, cluster.proposer, self.content, trio.lowlevel.checkpoint, now_s=cluster.now_s
         )

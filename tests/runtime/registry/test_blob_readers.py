@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.network.bulk import Bytes, Steps, Wait
+from runtime.network.bulk import Bytes, SocketWait, Steps
 from runtime.registry import blob_readers
 from runtime.registry.blob_readers import READ_SERVICE, SIZE_BYTES, BlobUnavailable, RemoteBlob
 from tests.runtime.peer_net import PeerNet
@@ -91,7 +91,7 @@ async def test_a_client_that_takes_nothing_ends_the_transfer(net: PeerNet) -> No
 
     def take(data: Bytes) -> Steps[None]:
         taken.append(len(data))
-        yield Wait(client, idle_s=0.01)
+        yield SocketWait(client, idle_s=0.01)
 
     with trio.socket.from_stdlib_socket(ours) as client, theirs:
         async with _blob(net, "whole", "whole") as blob:

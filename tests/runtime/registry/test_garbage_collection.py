@@ -15,12 +15,12 @@ from runtime.registry.garbage_collection import (
     LOST_NODE_GRACE_S,
     REPLACED_RETENTION_S,
     blobs_to_keep,
-    find_unused,
-    held_blobs,
+    find_unused_images,
     list_blob_sources,
+    list_blobs_held_by_node,
     plan_copies,
     plan_handover,
-    reclaim_orphans,
+    plan_orphan_adoption,
 )
 from tests.consensus.making import CLUSTER
 
@@ -106,15 +106,15 @@ def test_what_a_name_or_a_spec_uses_stays() -> None:
     ]
     state = _state({"a": NodeStatus.READY}, versions)
     rows = list(state.cluster_images.values())
-    assert find_unused(rows, {("shop", "used"), ("other", "old")}, now_s=10_000.0) == {"shop/web:1": ["old"]}
+    assert find_unused_images(rows, {("shop", "used"), ("other", "old")}, now_s=10_000.0) == {"shop/web:1": ["old"]}
     left = replace(rows[0], versions=versions[:3])
-    assert held_blobs(State(cluster=CLUSTER, cluster_images=Map({left.id: left})), "a") == {
+    assert list_blobs_held_by_node(State(cluster=CLUSTER, cluster_images=Map({left.id: left})), "a") == {
         "current",
         "fresh",
         "used",
         "base",
     }
-    assert not held_blobs(state, "b")
+    assert not list_blobs_held_by_node(state, "b")
     assert not blobs_to_keep(state, "b")
 
 
@@ -122,5 +122,5 @@ def test_images_are_found_again_after_a_recovery() -> None:
     """The new cluster has none of the nodes that held the image, but one of them with its data and another name."""
     state = _state({"new": NodeStatus.READY}, [_version("x", ["a", "b"]), _version("y", ["a", "new"])])
     assert blobs_to_keep(state, "new") == {"x", "y", "base"}
-    assert [found.digest for found in reclaim_orphans(state, "new", {"x", "base"})] == ["x"]
-    assert not list(reclaim_orphans(state, "new", {"x"}))
+    assert [found.digest for found in plan_orphan_adoption(state, "new", {"x", "base"})] == ["x"]
+    assert not list(plan_orphan_adoption(state, "new", {"x"}))

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from consensus.model.cluster_image import tagged
 from consensus.model.namespace import NAME_PATTERN
-from runtime.registry.paths import parse_repository_path, plain_name, to_engine_name, to_repository_path
+from runtime.registry.paths import parse_repository_path, to_engine_name, to_repository_path, to_user_facing_name
 
 _GRAMMAR = re.compile(r"[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*(/[a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*)*")
 _IMAGES = ("web", "team/web", "ghcr.io/team/web", "localhost:5000/web", "registry.example:443/a/b/c_d")
@@ -27,6 +27,6 @@ def test_each_namespace_and_image_has_a_path_of_its_own(namespace: str, image: s
 @pytest.mark.parametrize("image", ["web:1", "web", "team/web:1", "localhost:5000/web:1", "ghcr.io/team/web"])
 def test_users_see_the_name_that_they_gave(image: str) -> None:
     address = "127.0.0.1:4484"
-    assert plain_name(address, to_engine_name(address, "shop", image)) == tagged(image)
-    assert plain_name(address, f"{address}/{to_repository_path('shop', 'web')}@sha256:1") == "web@sha256:1"
-    assert plain_name(address, "nginx:1") == "nginx:1"
+    assert to_user_facing_name(address, to_engine_name(address, "shop", image)) == tagged(image)
+    assert to_user_facing_name(address, f"{address}/{to_repository_path('shop', 'web')}@sha256:1") == "web@sha256:1"
+    assert to_user_facing_name(address, "nginx:1") == "nginx:1"

@@ -18,7 +18,7 @@ from runtime.registry.distribution import Distribution
 from runtime.registry.garbage_collection import LOST_NODE_GRACE_S, REPLACED_RETENTION_S
 from runtime.registry.listener import RegistryListener
 from runtime.registry.paths import to_engine_name
-from runtime.registry.source import ClusterSource
+from runtime.registry.source import ClusterImageSource
 from tests.runtime.registry.registries import Registries, RegistryNode
 from tests.support.addresses import free_addresses
 from tests.support.images import busybox_config, busybox_layer, image_archive
@@ -32,7 +32,7 @@ class Outside:
 
     def __init__(self, registry: RegistryNode, address: str, fsm: StateMachine) -> None:
         self.door = RegistryListener(Distribution(registry.content), bind=address, port=PORT)
-        self.source = ClusterSource(lambda: fsm.state, self.door, obstacle="")
+        self.source = ClusterImageSource(lambda: fsm.state, self.door, obstacle="")
 
 
 async def _start(cluster: Registries, nursery: trio.Nursery) -> dict[str, Outside]:
@@ -71,7 +71,7 @@ async def test_images_outlive_nodes_and_go_when_unused(docker_host: str, tmp_pat
         assert nodes[other].source.find(f"web:1@{first}", "default") is None
         pulled = await engine.ensure_image(source.name, login=source.login)
         assert (pulled.pulled, pulled.digest, cluster.nodes[other].blobs) == (True, first, set())
-        remote = ClusterSource(lambda: cluster.fsm.state, nodes[other].door, obstacle="its engine is far away")
+        remote = ClusterImageSource(lambda: cluster.fsm.state, nodes[other].door, obstacle="its engine is far away")
         with pytest.raises(ImagePullFailed, match="cannot pull web:1, which the cluster holds: its engine is far away"):
             remote.find("web:1", "shop")
         elsewhere = source.name.replace("/shop/", "/default/")

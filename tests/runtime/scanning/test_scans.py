@@ -31,7 +31,7 @@ from runtime.scanning.database import OFF, JavaDatabase, VulnerabilityDatabase
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.node import NodeScans
 from runtime.scanning.packages import PackageLists
-from runtime.scanning.running_images import RunningScans
+from runtime.scanning.running_images import RunningImageScanner
 from runtime.scanning.trivy import MEMORY_LIMIT_KB, Trivy
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
 from tests.runtime.local_cluster import NODE, LocalCluster
@@ -211,7 +211,7 @@ async def test_no_run_has_trivys_own_limit_of_five_minutes(data_dir: Path) -> No
 
 async def test_running_images_are_scanned_again_after_an_update_of_the_database(bench: Bench) -> None:
     fsm = bench.cluster.fsm
-    running = RunningScans(bench.scans, bench.database, fsm, node_id=NODE, caught_up=bench.cluster.caught_up)
+    running = RunningImageScanner(bench.scans, bench.database, fsm, node_id=NODE, caught_up=bench.cluster.caught_up)
     bench.write_database()
     await bench.scan(FIXED)
     await bench.cluster.do(DeployApp(AppSpec(name="web", image=FIXED)))

@@ -9,9 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from runtime.supervision.error_boundary import UnitErrorBoundary, catch_and_report, collect, describe, leave_out_failing
+from runtime.supervision.error_boundary import (
+    UnitErrorBoundary,
+    catch_and_report,
+    collect,
+    describe_error_location,
+    leave_out_failing,
+)
 from runtime.supervision.failures import QUIET_S, Failures
-from runtime.supervision.restarts import LAST_PAUSE_S, keep_running
+from runtime.supervision.restarts import LAST_PAUSE_S, run_with_restarts
 from runtime.supervision.supervisor import Component, Supervisor
 from tests.support.contained import record_failures
 
@@ -57,7 +63,9 @@ def test_no_name_is_blamed_for_an_error_that_occurs_without_names():
 def test_the_description_of_an_error_has_its_place_but_not_its_text():
     with record_failures() as errors:
         collect("app", ["hunter2"], lambda name: [int(name)])
-    assert describe(ExceptionGroup("", [errors["app hunter2"]])).startswith("ValueError in containment.py:")
+    assert describe_error_location(ExceptionGroup("", [errors["app hunter2"]])).startswith(
+        "ValueError in containment.py:"
+    )
 
 
 async def test_a_part_that_keeps_failing_stays_shown_and_pauses_longer(nursery, autojump_clock):
@@ -135,7 +143,7 @@ async def test_a_unit_whose_object_is_deleted_no_longer_fails(autojump_clock):
 
     with record_failures() as errors:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(keep_running, "receiver ops", send)
+            nursery.start_soon(run_with_restarts, "receiver ops", send)
             await trio.sleep(10)
             assert list(errors) == ["receiver ops"]
             nursery.cancel_scope.cancel()

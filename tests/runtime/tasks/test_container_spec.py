@@ -14,21 +14,21 @@ from consensus.model.task import Task
 from runtime.engine.base import ContainerSpec
 from runtime.engine.base import LogRotation as EngineLogRotation
 from runtime.engine.errors import InvalidSpec
-from runtime.network.overlay.attachment import Attachment
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.network.overlay.attachment import NetworkAttachment
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 
-OVERLAY = Attachment("hivemind", ("10.244.0.1",))
+OVERLAY = NetworkAttachment("hivemind", ("10.244.0.1",))
 
 
-def replica(attachment: Attachment | None = OVERLAY, **fields: Any) -> Replica:
+def replica(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> ReplicaSettings:
     spec = AppSpec(name="shop/web", namespace="shop", image="nginx", **fields)
     task = Task(id="web.2.abc", app=spec.name, slot=2, revision=1, generation=0, created_at_s=0.0)
-    return Replica(
+    return ReplicaSettings(
         task=task, spec=spec, cluster_id="c", node_id="node-1", node_address="10.0.0.1", attachment=attachment
     )
 
 
-def main(attachment: Attachment | None = OVERLAY, **fields: Any) -> ContainerSpec:
+def main(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> ContainerSpec:
     one = replica(attachment, **fields)
     return container_spec(one, one.spec)
 
@@ -89,7 +89,7 @@ def test_settings_are_normalised() -> None:
     ],
 )
 def test_only_own_resolvers_replace_those_of_the_cluster(
-    attachment: Attachment | None,
+    attachment: NetworkAttachment | None,
     fields: dict[str, Any],
     network: str | None,
     dns: tuple[str, ...],

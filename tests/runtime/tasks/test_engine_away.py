@@ -9,17 +9,17 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.restart import RestartPolicy
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.tasks.container_exit import INTERRUPTED
-from runtime.tasks.effects import Create, EnsureImage, Inspect, Report, Start
+from runtime.tasks.effects import Create, EnsureImage, Inspect, ReportStatus, Start
 from runtime.tasks.inputs import (
+    AllowedActions,
     ContainerEvent,
     ContainerListed,
-    Desired,
     EngineReachable,
     EngineUnreachable,
     Failed,
-    Permitted,
     ProcessExited,
     Succeeded,
+    TaskAssigned,
     TimerFired,
 )
 from tests.runtime.tasks.test_transitions import SPEC, Bench, container, died
@@ -52,9 +52,9 @@ def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, ex
 def test_a_new_daemon_starts_containers_stopped_with_the_machine() -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id="c1", started_at_s=100.0)
     bench = Bench(ON_FAILURE, status)
-    bench.give(Desired(bench.task, ON_FAILURE), ContainerListed(STOPPED))
+    bench.give(TaskAssigned(bench.task, ON_FAILURE), ContainerListed(STOPPED))
     bench.none(Start)
-    bench.give(Permitted(start=True, remove=True))
+    bench.give(AllowedActions(start=True, remove=True))
     bench.give(Succeeded(bench.only(Start).number, container=container(started_at_s=300.0)))
     assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
 
@@ -100,12 +100,12 @@ def test_an_engine_that_does_not_answer_uses_up_no_restart() -> None:
 
 def test_operations_wait_for_the_engine_and_then_start_at_once() -> None:
     bench = Bench()
-    bench.give(Permitted(start=True, remove=True), EngineUnreachable("refused"), ContainerListed(None))
+    bench.give(AllowedActions(start=True, remove=True), EngineUnreachable("refused"), ContainerListed(None))
     bench.desire()
     bench.none(EnsureImage, Create)
     assert bench.status.state is TaskState.ASSIGNED
     bench.give(EngineUnreachable("refused"))
     assert bench.status.message == "the container engine does not respond: refused"
-    assert bench.only(Report).status == bench.status
+    assert bench.only(ReportStatus).status == bench.status
     bench.give(EngineReachable())
     assert bench.only(EnsureImage)

@@ -13,10 +13,10 @@ from consensus.model.task import Health, Task
 from runtime import labels
 from runtime.engine.base import ImageHealthCheck, ImageRef
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.image_values import image_ref
+from runtime.engine.docker.image_values import parse_image_ref
 from runtime.engine.docker_api import Docker
 from runtime.health.plan import CommandTarget
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 from runtime.tasks.effects import StartProbes
 from tests.runtime.tasks.test_transitions import Bench, container
 from tests.support.engine_api import EngineApi
@@ -28,7 +28,7 @@ _TASK = Task(id="web.1", app="web", slot=1, revision=1, generation=1, created_at
 
 def _labels(spec: AppSpec, task: Task = _TASK) -> dict[str, str]:
     image = ImageRef(image_id="i", digest=None, architecture="amd64", health_check=CHECK)
-    made = container_spec(Replica(task=task, spec=spec, cluster_id="c", node_id="n"), spec, image=image)
+    made = container_spec(ReplicaSettings(task=task, spec=spec, cluster_id="c", node_id="n"), spec, image=image)
     return dict(made.labels)
 
 
@@ -47,13 +47,13 @@ def _labels(spec: AppSpec, task: Task = _TASK) -> dict[str, str]:
     ],
 )
 def test_the_forms_of_the_dockerfile(config: dict[str, Any], command: tuple[str, ...] | None) -> None:
-    found = image_ref({"Id": "i", "Config": config}).health_check
+    found = parse_image_ref({"Id": "i", "Config": config}).health_check
     assert (found and found.command) == command
 
 
 def test_times_of_an_image_check_are_nanoseconds() -> None:
     check = {"Test": ["CMD", "true"], "Interval": 5_000_000_000, "Timeout": 500_000_000, "StartPeriod": 60_000_000_000}
-    found = image_ref({"Id": "i", "Config": {"Healthcheck": {**check, "Retries": 5}}}).health_check
+    found = parse_image_ref({"Id": "i", "Config": {"Healthcheck": {**check, "Retries": 5}}}).health_check
     assert found == ImageHealthCheck(command=("true",), interval_s=5.0, timeout_s=0.5, retries=5, start_period_s=60.0)
 
 
@@ -93,7 +93,7 @@ async def test_only_the_node_probes(docker_host: str) -> None:
         image = await engine.ensure_image(name)
         assert image.health_check == CHECK
         spec = AppSpec(name="web", image=name, command=["sleep", "60"])
-        made = container_spec(Replica(task=_TASK, spec=spec, cluster_id="c", node_id="n"), spec, image=image)
+        made = container_spec(ReplicaSettings(task=_TASK, spec=spec, cluster_id="c", node_id="n"), spec, image=image)
         engine_id = await engine.create(made)
         try:
             assert api.call("GET", f"/containers/{engine_id}/json")["Config"]["Healthcheck"]["Test"] == ["NONE"]

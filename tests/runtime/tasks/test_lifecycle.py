@@ -13,9 +13,9 @@ from consensus.model.findings import FindingKind, Findings, TaskFinding
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction
 from consensus.model.restart import RestartPolicy
 from consensus.model.task import DesiredState, Health, TaskState, TaskStatus
-from runtime.health.plan import Action, CommandTarget, HttpTarget
-from runtime.tasks.effects import Report, RetryAt, Start, StartProbes, Stop
-from runtime.tasks.inputs import ContainerListed, Desired, Permitted, Probed, Succeeded, TimerFired
+from runtime.health.plan import CommandTarget, HttpTarget, ResolvedAction
+from runtime.tasks.effects import ReportStatus, RetryAt, Start, StartProbes, Stop
+from runtime.tasks.inputs import AllowedActions, ContainerListed, HealthProbed, Succeeded, TaskAssigned, TimerFired
 from tests.runtime.tasks.test_transitions import TASK, Bench, container, died
 
 CHECK = HealthCheck(command=["true"])
@@ -39,12 +39,12 @@ def _stopped(bench: Bench, started_at_s: float = 200.0) -> None:
 def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
     bench = _bench(health_check=CHECK, readiness_check=CHECK)
     bench.running()
-    bench.give(Probed(0, Health.HEALTHY))
+    bench.give(HealthProbed(0, Health.HEALTHY))
     assert bench.status.serves
-    bench.give(Probed(0, Health.UNREADY, "readiness_check: exit code 1", findings=pending("readiness_check")))
+    bench.give(HealthProbed(0, Health.UNREADY, "readiness_check: exit code 1", findings=pending("readiness_check")))
     bench.none(Stop)
     assert not bench.status.serves
-    assert bench.only(Report).status.message == "readiness_check: exit code 1"
+    assert bench.only(ReportStatus).status.message == "readiness_check: exit code 1"
     task = replace(TASK, status=bench.status)
     assert (task.failing, task.serving) == (False, False)
 
@@ -61,11 +61,11 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
         port_map={80: 80},
     )
     bench = Bench(AppSpec(name="web", image="i", readiness_check=CHECK), status)
-    bench.give(Desired(bench.task, bench.spec), ContainerListed(container()), Permitted(True, True))
+    bench.give(TaskAssigned(bench.task, bench.spec), ContainerListed(container()), AllowedActions(True, True))
     assert bench.status == replace(status, findings=pending("readiness_check"))
     probes = bench.only(StartProbes)
     assert (probes.health, probes.message) == (Health.UNREADY, message)
-    assert bench.only(Report).status == bench.status
+    assert bench.only(ReportStatus).status == bench.status
     bench.none(Stop)
 
 
@@ -73,25 +73,25 @@ def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
     bench = _bench(post_start=DONE)
     bench.running()
     assert (bench.status.health, bench.status.message) == (Health.STARTING, "post_start is running")
-    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3: no table", findings=pending("post_start")))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3: no table", findings=pending("post_start")))
     _stopped(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3: no table")
     bench.later()
     bench.give(Succeeded(bench.only(Start).number, container(started_at_s=200.0)))
     assert (bench.status.restart_count, bench.status.message) == (1, "post_start is running")
-    bench.give(Probed(1, Health.HEALTHY))
+    bench.give(HealthProbed(1, Health.HEALTHY))
     assert (bench.status.serves, bench.status.message) == (True, "")
 
 
 def test_a_failed_post_start_stops_also_a_container_that_is_not_restarted() -> None:
     bench = _bench(post_start=DONE, restart=RestartPolicy(policy="no"))
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
     _stopped(bench)
     assert (bench.status.state, bench.status.final) == (TaskState.FAILED, True)
     bench = _bench(startup_check=CHECK, restart=RestartPolicy(policy="no"))
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "startup_check: exit code 3", findings=pending("startup_check")))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "startup_check: exit code 3", findings=pending("startup_check")))
     bench.none(Stop)
 
 
@@ -99,7 +99,7 @@ def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
     bench = _bench(post_start=DONE)
     bench.task = replace(TASK, run="backup-1")
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
     _stopped(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3")
     bench.now_s += 100
@@ -114,7 +114,7 @@ def test_pre_stop_runs_after_the_drain() -> None:
     bench.desire()
     bench.none(Stop)
     bench.later()
-    action = Action(CommandTarget("c1", ("bye", "now")), 20.0)
+    action = ResolvedAction(CommandTarget("c1", ("bye", "now")), 20.0)
     assert bench.only(Stop) == Stop(bench.lifecycle.operations, "c1", 20.0, action)
 
 
@@ -122,10 +122,10 @@ def test_pre_stop_runs_before_a_restart_when_the_replica_has_left_its_endpoints(
     request = LifecycleAction(http=HttpProbe(path="/quit", port=80), timeout="3s")
     bench = _bench(pre_stop=request, health_check=CHECK, drain_timeout="5s")
     bench.running()
-    bench.give(Probed(0, Health.HEALTHY))
-    bench.give(Probed(0, Health.UNHEALTHY, "exit code 1"))
+    bench.give(HealthProbed(0, Health.HEALTHY))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
     bench.none(Stop)
-    assert not bench.only(Report).status.serves
+    assert not bench.only(ReportStatus).status.serves
     assert bench.only(RetryAt).at_s == bench.now_s + 5
     bench.later()
     stop = bench.only(Stop)

@@ -14,7 +14,7 @@ from consensus.model.task import Health
 from consensus.queries.apps.awaited_ports import AwaitedPorts, find_awaited_ports
 from consensus.queries.apps.expected_ports import find_expected_ports
 from runtime.tasks.effects import StartPortCheck
-from runtime.tasks.inputs import ContainerListed, Desired, Permitted, PortsProbed
+from runtime.tasks.inputs import AllowedActions, ContainerListed, PortsProbed, TaskAssigned
 from tests.consensus.making import Feed, spec
 from tests.runtime.tasks.test_transitions import Bench, container
 
@@ -63,8 +63,8 @@ def follow(ports, status=None):
     """Return a new daemon's lifecycle that has found the running container."""
     bench = Bench()
     task = bench.task if status is None else replace(bench.task, status=status)
-    desired = Desired(task, bench.spec, awaited_ports=ports)
-    bench.give(Permitted(True, True), desired, ContainerListed(container()))
+    desired = TaskAssigned(task, bench.spec, awaited_ports=ports)
+    bench.give(AllowedActions(True, True), desired, ContainerListed(container()))
     return bench
 
 

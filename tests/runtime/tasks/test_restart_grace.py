@@ -11,11 +11,11 @@ from consensus.model.health_check import HealthCheck, TcpProbe
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ImageHealthCheck
-from runtime.health.aggregation import blame_check
-from runtime.health.plan import Rules
+from runtime.health.aggregation import make_check_verdict
+from runtime.health.plan import ProbeRules
 from runtime.health.tracker import HealthTracker
 from runtime.tasks.effects import Stop
-from runtime.tasks.inputs import ContainerListed, Desired, Permitted, Probed, TimerFired
+from runtime.tasks.inputs import AllowedActions, ContainerListed, HealthProbed, TaskAssigned, TimerFired
 from runtime.tasks.restart_grace import GRACE_S
 from tests.runtime.tasks.test_task_health import _dies, _runs_again
 from tests.runtime.tasks.test_transitions import CHECK, CHECKED, SPEC, TASK, Bench, container
@@ -36,11 +36,13 @@ LIVENESS = {
     "with startup": replace(CHECKED, startup_check=CHECK),
 }
 IMAGE_CHECK = ImageHealthCheck(command=("true",), interval_s=1.0, timeout_s=1.0, retries=3, start_period_s=0.0)
-PASSES = Probed(0, Health.HEALTHY)
+PASSES = HealthProbed(0, Health.HEALTHY)
 
 
 def fail(check="health_check"):
-    return Probed(0, Health.UNHEALTHY, "exit code 1", findings=blame_check(Health.UNHEALTHY, check, "").findings)
+    return HealthProbed(
+        0, Health.UNHEALTHY, "exit code 1", findings=make_check_verdict(Health.UNHEALTHY, check, "").findings
+    )
 
 
 def start(spec, *, has_data=True):
@@ -88,12 +90,14 @@ def test_a_restarted_daemon_neither_skips_the_grace_period_nor_waits_forever():
     before = start(COMPOSE)
     before.give(PASSES, fail())
     bench = Bench(COMPOSE, before.status)
-    bench.give(Desired(bench.task, COMPOSE), ContainerListed(before.lifecycle.container), Permitted(True, True))
+    bench.give(
+        TaskAssigned(bench.task, COMPOSE), ContainerListed(before.lifecycle.container), AllowedActions(True, True)
+    )
     bench.none(Stop)
     assert bench.status == before.status
     bench.later()
     bench.only(Stop)
-    rules = Rules(interval_s=1.0, timeout_s=1.0, unhealthy_threshold=1, awaits_first_pass=True)
+    rules = ProbeRules(interval_s=1.0, timeout_s=1.0, unhealthy_threshold=1, awaits_first_pass=True)
     tracker = HealthTracker(rules, started_at_s=0.0, health=Health.UNHEALTHY)
     assert tracker.record(passed=False, now_s=GRACE_S) is Health.UNHEALTHY
 
@@ -103,14 +107,14 @@ def test_a_restarted_daemon_neither_skips_the_grace_period_nor_waits_forever():
 @pytest.mark.parametrize("health", [Health.STARTING, Health.HEALTHY, Health.UNHEALTHY])
 def test_an_exit_is_clean_with_code_0_after_a_steady_run(exit_code, ran_s, health):
     bench, is_clean = start(COMPOSE), (exit_code, ran_s, health) == (0, 15.0, Health.HEALTHY)
-    bench.give(Probed(0, health))
+    bench.give(HealthProbed(0, health))
     _dies(bench, exit_code, ran_s)
     ended = bench.status
     _runs_again(bench, 200.0)
     for status in (ended, bench.status):
         task = replace(TASK, status=status)
-        assert (task.is_recycling, task.failing) == (is_clean, not is_clean)
+        assert (task.is_restarting_cleanly, task.failing) == (is_clean, not is_clean)
         starting = TaskStatus(state=TaskState.RUNNING, health=Health.STARTING)
-        assert not replace(TASK, status=starting, containers={"side": status}).is_recycling
+        assert not replace(TASK, status=starting, containers={"side": status}).is_restarting_cleanly
     _dies(bench, 1)
     assert replace(TASK, status=bench.status).failing

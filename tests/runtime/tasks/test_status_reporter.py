@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from consensus.commands import ReportTasks
-from consensus.log.features import LEVEL, compute_level
+from consensus.log.features import LEVEL, compute_required_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import TaskState, TaskStatus
-from consensus.model.wait import AwaitsWriter, sentence
+from consensus.model.wait import AwaitsWriter, format_wait_reason
 from runtime.tasks.status_reporter import MAX_BATCH, StatusReporter
 from tests.runtime.local_cluster import NODE, LocalCluster
 
@@ -123,13 +123,13 @@ async def test_the_awaited_task_is_reported_as_data_when_all_nodes_know_the_fiel
 ) -> None:
     wait = AwaitsWriter("pg.1.a")
     async with reporting(1, level) as (cluster, reporter, (task,)):
-        reporter.put(task, replace(STARTING, message=sentence(wait)), wait)
+        reporter.put(task, replace(STARTING, message=format_wait_reason(wait)), wait)
         await trio.sleep(10)
         assert reporter.waiting == 0
         (command,) = cluster.proposed
-        assert compute_level(command) <= level
+        assert compute_required_level(command) <= level
         stored = cluster.fsm.state.tasks[task]
-        assert (stored.waits_for, stored.status.message) == (wait if level == LEVEL else None, sentence(wait))
+        assert (stored.waits_for, stored.status.message) == (wait if level == LEVEL else None, format_wait_reason(wait))
 
 
 @pytest.mark.parametrize(("level", "reported_restarts"), [(5, 0), (6, 2)])

@@ -12,13 +12,13 @@ from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.tasks.effects import RecordFailure, RetryAt, Start, StartProbes, Stop, StopServiceProbes
 from runtime.tasks.inputs import (
+    AllowedActions,
     ContainerEvent,
     ContainerListed,
-    Desired,
     Failed,
-    Permitted,
-    Probed,
+    HealthProbed,
     Succeeded,
+    TaskAssigned,
     TimerFired,
 )
 from tests.runtime.tasks.test_transitions import TASK, WITH_LIVENESS, Bench, container, died
@@ -72,7 +72,7 @@ def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: b
 def test_a_final_end_stays_final_over_a_restart_of_the_daemon() -> None:
     status = TaskStatus(state=TaskState.COMPLETED, engine_id="c1", exit_code=0, final=True)
     bench = Bench(AppSpec(name="web", image="i", restart=RestartPolicy(policy="on-failure")), status)
-    bench.give(Permitted(True, True), Desired(bench.task, bench.spec), ContainerListed(died(0)))
+    bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(died(0)))
     bench.none(Start)
     assert bench.status == status
 
@@ -125,7 +125,7 @@ def test_only_restarts_within_the_window_count() -> None:
 
 def test_a_failed_pull_is_retried_under_every_policy() -> None:
     bench = _bench(RestartPolicy(policy="no"))
-    bench.give(Permitted(True, True), Desired(bench.task, bench.spec), ContainerListed(None))
+    bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(None))
     bench.give(Failed(bench.lifecycle.operations, "no such image"))
     assert not bench.status.final
     assert bench.only(RecordFailure).message == "no such image"
@@ -135,11 +135,11 @@ def test_a_failed_pull_is_retried_under_every_policy() -> None:
 def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> None:
     bench = _bench(RestartPolicy(), HealthCheck(command="true"))
     bench.running()
-    bench.give(Probed(0, Health.HEALTHY))
-    bench.give(Probed(0, Health.DEGRADED, "exit code 1"))
+    bench.give(HealthProbed(0, Health.HEALTHY))
+    bench.give(HealthProbed(0, Health.DEGRADED, "exit code 1"))
     assert (bench.status.health, bench.status.message) == (Health.DEGRADED, "exit code 1")
     bench.none(Stop)
-    bench.give(Probed(0, Health.UNHEALTHY, "exit code 1"))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
     assert bench.only(Stop).grace_s == 10.0
     bench.give(Succeeded(bench.only(Stop).number))
     bench.give(Succeeded(bench.lifecycle.operations, died(143)))
@@ -154,7 +154,7 @@ def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> Non
 def test_an_unhealthy_container_without_restarts_keeps_running() -> None:
     bench = _bench(RestartPolicy(policy="no"), HealthCheck(command="true"))
     bench.running()
-    bench.give(Probed(0, Health.UNHEALTHY, "exit code 1"))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
     bench.none(Stop)
     assert bench.status.health is Health.UNHEALTHY
 
@@ -162,38 +162,38 @@ def test_an_unhealthy_container_without_restarts_keeps_running() -> None:
 def test_a_container_unhealthy_before_a_daemon_restart_is_restarted_when_permitted() -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=Health.UNHEALTHY, engine_id="c1", started_at_s=100.0)
     bench = Bench(WITH_LIVENESS, status)
-    bench.give(Desired(bench.task, WITH_LIVENESS), ContainerListed(container()))
+    bench.give(TaskAssigned(bench.task, WITH_LIVENESS), ContainerListed(container()))
     bench.none(Stop)
-    bench.give(Permitted(True, True))
+    bench.give(AllowedActions(True, True))
     bench.only(Stop)
 
 
 def test_a_failed_service_check_removes_the_endpoint_but_stops_nothing() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, bench.spec, {"": SERVICE_CHECK}), ContainerListed(None))
+    bench.give(AllowedActions(True, True), TaskAssigned(TASK, bench.spec, {"": SERVICE_CHECK}), ContainerListed(None))
     bench.give(Succeeded(bench.lifecycle.operations, image_id="i"))
     bench.give(Succeeded(bench.lifecycle.operations, container("created", started_at_s=None)))
     bench.give(Succeeded(bench.lifecycle.operations, container()))
     assert not bench.status.serves
     assert [effect.service for effect in bench.effects if isinstance(effect, StartProbes)] == [None, ""]
-    bench.give(Probed(0, Health.HEALTHY, service=""))
+    bench.give(HealthProbed(0, Health.HEALTHY, service=""))
     assert bench.status.serves
-    bench.give(Probed(0, Health.UNHEALTHY, "port 80: refused", service=""))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "port 80: refused", service=""))
     assert not bench.status.serves
     assert bench.status.message == "port 80: refused"
     bench.none(Stop)
-    bench.give(Probed(0, Health.HEALTHY, service=""))
+    bench.give(HealthProbed(0, Health.HEALTHY, service=""))
     assert (bench.status.serves, bench.status.message) == (True, "")
 
 
 def test_a_new_service_check_removes_no_endpoint_before_its_first_result() -> None:
     bench = Bench()
     bench.running()
-    bench.give(Desired(replace(bench.task, status=bench.status), bench.spec, {"": SERVICE_CHECK}))
+    bench.give(TaskAssigned(replace(bench.task, status=bench.status), bench.spec, {"": SERVICE_CHECK}))
     assert bench.status.serves
     assert bench.status.service_health is Health.HEALTHY
     assert bench.only(StartProbes).service == ""
-    bench.give(Desired(replace(bench.task, status=bench.status), bench.spec))
+    bench.give(TaskAssigned(replace(bench.task, status=bench.status), bench.spec))
     assert bench.status.service_health is None
     bench.only(StopServiceProbes)
 
@@ -204,11 +204,11 @@ def test_the_checks_of_several_services_have_results_of_their_own() -> None:
 
     def checked(*services: str) -> None:
         task = replace(bench.task, status=bench.status)
-        bench.give(Desired(task, bench.spec, dict.fromkeys(services, SERVICE_CHECK)))
+        bench.give(TaskAssigned(task, bench.spec, dict.fromkeys(services, SERVICE_CHECK)))
 
     checked("", "metrics")
     assert [effect.service for effect in bench.effects if isinstance(effect, StartProbes)] == ["", "metrics"]
-    bench.give(Probed(0, Health.UNHEALTHY, "port 90: refused", service="metrics"))
+    bench.give(HealthProbed(0, Health.UNHEALTHY, "port 90: refused", service="metrics"))
     assert bench.status.service_health == {"": Health.HEALTHY, "metrics": Health.UNHEALTHY}
     assert bench.status.message == "metrics: port 90: refused"
     assert not bench.status.serves

@@ -13,7 +13,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.plan import Checks, check_plan
+from runtime.health.plan import Checks, make_probe_plan
 from runtime.tasks.effects import (
     Cancel,
     Create,
@@ -23,8 +23,8 @@ from runtime.tasks.effects import (
     Inspect,
     Operation,
     Remove,
-    Report,
     ReportRemoved,
+    ReportStatus,
     RetryAt,
     Start,
     StartProbes,
@@ -32,17 +32,17 @@ from runtime.tasks.effects import (
     StopProbes,
 )
 from runtime.tasks.inputs import (
+    AllowedActions,
     Cancelled,
     ContainerEvent,
     ContainerListed,
-    Desired,
     Failed,
+    HealthProbed,
     Input,
     LoginsChanged,
-    Permitted,
-    Probed,
-    Progressed,
+    OperationProgressed,
     Succeeded,
+    TaskAssigned,
     TimerFired,
     Unassigned,
 )
@@ -108,7 +108,7 @@ class Bench:
         return self.effects
 
     def desire(self) -> list[Effect]:
-        return self.give(Desired(self.task, self.spec))
+        return self.give(TaskAssigned(self.task, self.spec))
 
     def only(self, kind: type[E]) -> E:
         found = [effect for effect in self.effects if isinstance(effect, kind)]
@@ -120,7 +120,7 @@ class Bench:
 
     def running(self, seen: ContainerState | None = None) -> None:
         """From nothing to a running container."""
-        self.give(Permitted(True, True), Desired(self.task, self.spec), ContainerListed(None))
+        self.give(AllowedActions(True, True), TaskAssigned(self.task, self.spec), ContainerListed(None))
         self.give(Succeeded(self.only(EnsureImage).number, image_id="sha256:1"))
         self.give(Succeeded(self.only(Create).number, container("created", started_at_s=None, address=None)))
         self.give(Succeeded(self.only(Start).number, seen or container()))
@@ -146,19 +146,19 @@ def test_a_new_task_is_pulled_created_started_and_reported() -> None:
         port_map={80: 80},
         started_at_s=100.0,
     )
-    assert bench.only(Report).status == bench.status
+    assert bench.only(ReportStatus).status == bench.status
 
 
 def test_nothing_starts_before_the_first_listing_and_permission() -> None:
     bench = Bench()
     bench.desire()
     bench.none(Operation)  # type: ignore[arg-type]
-    bench.give(Permitted(True, True))
+    bench.give(AllowedActions(True, True))
     assert bench.effects == []
     bench = Bench()
-    bench.give(Desired(TASK, SPEC), ContainerListed(None))
+    bench.give(TaskAssigned(TASK, SPEC), ContainerListed(None))
     assert bench.effects == []
-    bench.give(Permitted(True, False))
+    bench.give(AllowedActions(True, False))
     bench.only(EnsureImage)
 
 
@@ -173,8 +173,8 @@ def test_a_running_container_is_adopted_as_the_same_run() -> None:
         started_at_s=100.0,
     )
     bench = Bench(WITH_LIVENESS, status)
-    bench.give(Desired(bench.task, WITH_LIVENESS), ContainerListed(container()))
-    checks = Checks(health=check_plan(CHECK, container(), None))
+    bench.give(TaskAssigned(bench.task, WITH_LIVENESS), ContainerListed(container()))
+    checks = Checks(health=make_probe_plan(CHECK, container(), None))
     assert bench.effects == [StartProbes(4, checks, Health.UNHEALTHY)]
     assert bench.status == status
 
@@ -184,7 +184,7 @@ def test_a_container_restarted_while_the_daemon_was_down_is_a_new_run() -> None:
         state=TaskState.RUNNING, health=Health.HEALTHY, restart_count=4, engine_id="c1", started_at_s=50.0
     )
     bench = Bench(status=status)
-    bench.give(Desired(bench.task, SPEC), ContainerListed(container()))
+    bench.give(TaskAssigned(bench.task, SPEC), ContainerListed(container()))
     assert (bench.status.restart_count, bench.status.started_at_s) == (5, 100.0)
 
 
@@ -193,18 +193,18 @@ def test_start_times_of_other_versions_are_equal_within_rounding() -> None:
         state=TaskState.RUNNING, health=Health.HEALTHY, engine_id="c1", started_at_s=1797610735.8374224, message=""
     )
     bench = Bench(status=status)
-    bench.give(Desired(bench.task, SPEC), ContainerListed(container(started_at_s=1797610735.837422)))
+    bench.give(TaskAssigned(bench.task, SPEC), ContainerListed(container(started_at_s=1797610735.837422)))
     assert (bench.status.restart_count, bench.status.started_at_s) == (0, 1797610735.8374224)
 
 
 def test_an_exit_while_the_daemon_was_down_is_reported_and_restarted_when_permitted() -> None:
     status = TaskStatus(state=TaskState.RUNNING, engine_id="c1", started_at_s=100.0)
     bench = Bench(status=status)
-    bench.give(Desired(bench.task, SPEC), ContainerListed(died(137)))
+    bench.give(TaskAssigned(bench.task, SPEC), ContainerListed(died(137)))
     assert (bench.status.state, bench.status.exit_code) == (TaskState.FAILED, 137)
     bench.later()
-    bench.none(Start, Report)
-    bench.give(Permitted(True, False))
+    bench.none(Start, ReportStatus)
+    bench.give(AllowedActions(True, False))
     assert bench.only(Start).engine_id == "c1"
     assert bench.status.restart_count == 1
 
@@ -229,7 +229,7 @@ def test_an_exit_is_reported_and_the_same_container_restarted(exit_code: int, st
 
 def test_an_exit_before_the_first_inspection_counts_as_a_run() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
+    bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     bench.give(Succeeded(bench.only(EnsureImage).number, image_id="i"))
     bench.give(Succeeded(bench.only(Create).number, container("created")))
     bench.give(Succeeded(bench.only(Start).number, died(7)))
@@ -258,15 +258,15 @@ def test_pauses_double_to_a_minute_and_are_reset_by_a_long_run() -> None:
 
 def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
-    bench.give(Progressed(bench.only(EnsureImage).number, "pulling 10 of 20 MiB"))
+    bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
+    bench.give(OperationProgressed(bench.only(EnsureImage).number, "pulling 10 of 20 MiB"))
     assert bench.status.message == "pulling 10 of 20 MiB"
     for attempt in range(3):
         number = bench.lifecycle.operations
         bench.give(Failed(number, "cannot pull busybox:local: no such host"))
         assert bench.status.state is TaskState.FAILED
         assert bench.status.message == "cannot pull busybox:local: no such host"
-        assert len([e for e in bench.effects if isinstance(e, Report)]) == (1 if attempt == 0 else 0)
+        assert len([e for e in bench.effects if isinstance(e, ReportStatus)]) == (1 if attempt == 0 else 0)
         bench.later()
         bench.only(EnsureImage)
     assert bench.status.restart_count == 0
@@ -277,7 +277,7 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
 
 def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
+    bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     bench.give(Failed(bench.lifecycle.operations, "no answer", not_now=True))
     assert (bench.status.state, bench.status.message) == (TaskState.PREPARING, "no answer")
     bench.later()
@@ -295,7 +295,9 @@ def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> N
 
 def test_a_failed_start_is_a_failed_run() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(container("created", started_at_s=None)))
+    bench.give(
+        AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(container("created", started_at_s=None))
+    )
     bench.give(Failed(bench.only(Start).number, "exec: nosuch: not found"))
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "exec: nosuch: not found")
     bench.later()
@@ -361,19 +363,20 @@ def test_a_draining_task_that_ends_is_removed_at_once() -> None:
 
 def test_a_task_that_must_not_run_twice_does_not_start_without_a_leader() -> None:
     bench = Bench(AppSpec(name="db", image="busybox:local", keep_lost=True))
-    bench.give(Permitted(start=True, remove=False), Desired(bench.task, bench.spec), ContainerListed(None))
+    bench.give(AllowedActions(start=True, remove=False), TaskAssigned(bench.task, bench.spec), ContainerListed(None))
     bench.none(EnsureImage, Create)
-    bench.give(Permitted(start=True, remove=True))
+    bench.give(AllowedActions(start=True, remove=True))
     bench.only(EnsureImage)
 
 
 def test_replayed_old_tasks_do_not_report_a_lost_container() -> None:
     bench = Bench()
     bench.give(
-        Desired(replace(TASK, status=TaskStatus(state=TaskState.RUNNING, engine_id="c1")), SPEC), ContainerListed(None)
+        TaskAssigned(replace(TASK, status=TaskStatus(state=TaskState.RUNNING, engine_id="c1")), SPEC),
+        ContainerListed(None),
     )
     assert bench.status.state is TaskState.RUNNING
-    bench.give(Permitted(True, True))
+    bench.give(AllowedActions(True, True))
     assert (bench.status.state, bench.status.message) == (
         TaskState.FAILED,
         "the container was removed outside of hivemind",
@@ -392,7 +395,7 @@ def test_removal_does_not_wait_for_the_pause_before_a_restart() -> None:
 def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
     """And with the policy and the namespace of the spec."""
     bench = Bench(replace(SPEC, pull_policy="always", namespace="shop"))
-    bench.give(Permitted(start=True, remove=True), ContainerListed(None))
+    bench.give(AllowedActions(start=True, remove=True), ContainerListed(None))
     bench.desire()
     pull = bench.only(EnsureImage)
     assert (pull.pull_policy, pull.namespace) == ("always", "shop")
@@ -408,9 +411,9 @@ def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
 
 def test_a_pull_is_given_up_when_the_task_is_no_longer_wanted() -> None:
     bench = Bench()
-    bench.give(Permitted(True, True), Desired(TASK, SPEC), ContainerListed(None))
+    bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     number = bench.only(EnsureImage).number
-    bench.give(Desired(replace(TASK, desired_state=DesiredState.REMOVED), SPEC))
+    bench.give(TaskAssigned(replace(TASK, desired_state=DesiredState.REMOVED), SPEC))
     assert bench.effects == [Cancel(number)]
     bench.give(Cancelled(number))
     assert bench.effects == [ReportRemoved()]
@@ -418,9 +421,9 @@ def test_a_pull_is_given_up_when_the_task_is_no_longer_wanted() -> None:
 
 def test_unknown_containers_are_removed_only_when_permitted() -> None:
     bench = Bench()
-    bench.give(ContainerListed(container()), Permitted(True, False))
+    bench.give(ContainerListed(container()), AllowedActions(True, False))
     assert bench.effects == []
-    bench.give(Permitted(True, True))
+    bench.give(AllowedActions(True, True))
     assert bench.only(Stop).grace_s is None
 
 
@@ -428,9 +431,9 @@ def test_results_of_an_earlier_runs_probes_are_ignored() -> None:
     bench = Bench(CHECKED)
     bench.running()
     assert bench.status.health is Health.STARTING
-    bench.give(Probed(1, Health.HEALTHY))
+    bench.give(HealthProbed(1, Health.HEALTHY))
     assert bench.status.health is Health.STARTING
-    bench.give(Probed(0, Health.HEALTHY))
+    bench.give(HealthProbed(0, Health.HEALTHY))
     assert bench.status.health is Health.HEALTHY
 
 
@@ -438,9 +441,9 @@ def test_a_late_report_of_an_earlier_daemon_is_superseded_by_a_new_run() -> None
     bench = Bench()
     bench.running()
     late = TaskStatus(state=TaskState.FAILED, restart_count=0)
-    bench.give(Desired(replace(TASK, status=late), SPEC))
+    bench.give(TaskAssigned(replace(TASK, status=late), SPEC))
     assert (bench.status.state, bench.status.restart_count) == (TaskState.RUNNING, 1)
-    assert bench.only(Report).status.follows(late)
+    assert bench.only(ReportStatus).status.follows(late)
 
 
 def test_a_replayed_log_changes_neither_runs_nor_health() -> None:
@@ -463,9 +466,9 @@ def test_a_replayed_log_changes_neither_runs_nor_health() -> None:
         replace(now, health=Health.STARTING),
         now,
     ):
-        bench.give(Desired(replace(TASK, status=status), CHECKED))
-        bench.none(Report)
-    bench.give(Permitted(True, True))
+        bench.give(TaskAssigned(replace(TASK, status=status), CHECKED))
+        bench.none(ReportStatus)
+    bench.give(AllowedActions(True, True))
     assert bench.effects == []
     assert bench.status == now
 
@@ -474,12 +477,18 @@ _STATES = st.sampled_from([None, container("created", started_at_s=None), contai
 _RETIRED = replace(TASK, desired_state=DesiredState.REMOVED)
 _INPUTS = st.one_of(
     st.sampled_from(
-        [*(Desired(task, spec) for task in (TASK, _RETIRED) for spec in (SPEC, ACTIVE)), Unassigned(), TimerFired()]
+        [
+            *(TaskAssigned(task, spec) for task in (TASK, _RETIRED) for spec in (SPEC, ACTIVE)),
+            Unassigned(),
+            TimerFired(),
+        ]
     ),
     st.sampled_from([ContainerEvent("c1", action) for action in ("start", "die", "destroy", "oom", "pause")]),
     st.builds(ContainerListed, _STATES),
-    st.sampled_from([Permitted(True, True), Permitted(False, False), Permitted(True, False)]),
-    st.builds(Probed, st.integers(0, 2), st.sampled_from(Health), st.sampled_from(["", "post_start: exit code 1"])),
+    st.sampled_from([AllowedActions(True, True), AllowedActions(False, False), AllowedActions(True, False)]),
+    st.builds(
+        HealthProbed, st.integers(0, 2), st.sampled_from(Health), st.sampled_from(["", "post_start: exit code 1"])
+    ),
     st.tuples(st.just("ok"), _STATES),
     st.tuples(st.just("fail"), st.booleans(), st.booleans()),
 )
@@ -505,7 +514,7 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
             if isinstance(effect, Operation):
                 assert outstanding is None
                 outstanding = effect
-            elif isinstance(effect, Report):
+            elif isinstance(effect, ReportStatus):
                 assert last is None or effect.status.follows(last)
                 last = effect.status
 
@@ -528,11 +537,11 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
             case ("fail", down, gone):
                 if outstanding is not None:
                     give(Failed(outstanding.number, "no", not_now=down, container_gone=gone))
-            case Desired(given_task, spec):
-                give(Desired(replace(given_task, status=task.status if last is None else last), spec))
+            case TaskAssigned(given_task, spec):
+                give(TaskAssigned(replace(given_task, status=task.status if last is None else last), spec))
             case _:
                 give(item)
-    give(Permitted(True, True))
+    give(AllowedActions(True, True))
     give(Unassigned())
     if outstanding is None:
         give(ContainerListed(lifecycle.container))
@@ -564,8 +573,8 @@ class TestAttempts:
             bench.running()
             bench.give(ContainerEvent("c1", "die"))
             bench.give(Succeeded(bench.only(Inspect).number, died(exit_code)))
-            assert bench.only(Report).status.state is state
-            assert bench.only(Report).status.exit_code == exit_code
+            assert bench.only(ReportStatus).status.state is state
+            assert bench.only(ReportStatus).status.exit_code == exit_code
             bench.now_s += 100
             bench.give(TimerFired(), ContainerListed(died(exit_code)))
             bench.none(Start, Create, Remove)
@@ -574,13 +583,13 @@ class TestAttempts:
         for reported in (TaskState.ASSIGNED, TaskState.PREPARING, TaskState.STARTING, TaskState.RUNNING):
             bench = self.bench()
             bench.task = replace(bench.task, status=TaskStatus(state=reported))
-            bench.give(Permitted(True, True), Desired(bench.task, SPEC), ContainerListed(died(0)))
+            bench.give(AllowedActions(True, True), TaskAssigned(bench.task, SPEC), ContainerListed(died(0)))
             bench.none(Start, Create)
             assert bench.lifecycle.status.state is TaskState.COMPLETED, reported
 
     def test_a_failed_pull_ends_the_attempt(self) -> None:
         bench = self.bench()
-        bench.give(Permitted(True, True), Desired(bench.task, SPEC), ContainerListed(None))
+        bench.give(AllowedActions(True, True), TaskAssigned(bench.task, SPEC), ContainerListed(None))
         bench.give(Failed(bench.only(EnsureImage).number, "no such image"))
         assert bench.lifecycle.status.state is TaskState.FAILED
         bench.now_s += 100
@@ -589,9 +598,9 @@ class TestAttempts:
 
     def test_an_attempt_waits_for_a_leader(self) -> None:
         bench = self.bench()
-        bench.give(Permitted(start=True, remove=False), Desired(bench.task, SPEC), ContainerListed(None))
+        bench.give(AllowedActions(start=True, remove=False), TaskAssigned(bench.task, SPEC), ContainerListed(None))
         bench.none(EnsureImage)
-        bench.give(Permitted(start=True, remove=True))
+        bench.give(AllowedActions(start=True, remove=True))
         bench.only(EnsureImage)
 
     def test_a_stopped_attempt_keeps_its_container_until_it_is_forgotten(self) -> None:

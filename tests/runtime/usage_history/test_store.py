@@ -33,7 +33,7 @@ def test_only_the_last_containers_of_deleted_apps_are_kept(monkeypatch: pytest.M
     store.add(0, NODE, {"web.1": (WEB, sample(1.0))})
     for slot in range(1, 6):
         store.add(slot, NODE, {f"gone.{slot}": (Owner(f"gone-{slot}", "default"), sample(1.0))})
-        store.forget_deleted(lambda owner: owner == WEB)
+        store.drop_deleted_app_history(lambda owner: owner == WEB)
     assert [series.name for series in store.read(query(0, 5))] == ["gone.4", "gone.5", "web.1"]
 
 

@@ -10,7 +10,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from api.formats.compose.loader.loading import Folder
+from api.formats.compose.loader.loading import VolumeFolder
 from consensus import commands as c
 from consensus.log.errors import Unavailable
 from consensus.log.features import LEVEL
@@ -19,9 +19,9 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import StoragePoolReport
 from consensus.outcomes import Refusal
-from consensus.queries.backups.undo import find_undo
+from consensus.queries.backups.undo import find_undo_copy
 from consensus.replica import snapshot
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from consensus.replica.restoring import restore_image
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -53,11 +53,11 @@ class World:
     def state(self) -> State:
         return self.feed.state
 
-    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         await trio.lowlevel.checkpoint()
         if self.leaderless:
             raise Unavailable("no leader")
-        return Committed(0, self.feed(command))
+        return CommittedCommand(0, self.feed(command))
 
     def accepts(self, command: c.AnyCommand) -> bool:
         return not isinstance(self.feed(command), Refusal)
@@ -151,7 +151,7 @@ class Host:
     async def mount(self, volume: str) -> Path:
         """The directory that a container would get. Raises as the start of a container does."""
         with self.provider.uses.starting([volume]):
-            return Path((await self.provider.engine_volume(volume)).path)
+            return Path((await self.provider.ensure_engine_volume(volume)).path)
 
     async def write(self, volume: str, row: str) -> None:
         """Run the volume's app here, which writes a row and is stopped again."""
@@ -192,7 +192,7 @@ class Host:
 
     async def sync(self, volume: str, folder: Path, **orders: object) -> SyncReport:
         """Copy the edits of a client's folder."""
-        index = replace(index_folder(Folder(folder)), **orders)
+        index = replace(index_folder(VolumeFolder(folder)), **orders)
         files = {
             each.content: (folder / path).read_bytes() for path, each in index.entries.items() if each.kind == "file"
         }
@@ -201,7 +201,7 @@ class Host:
 
     async def undo_sync(self, volume: str) -> None:
         """Revert the files of the newest partial copy, as the API does."""
-        copy = find_undo(self.world.state, self.world.state.volumes[volume])
+        copy = find_undo_copy(self.world.state, self.world.state.volumes[volume])
         holder = self.world.hosts[copy.node_id]
         await self.data.undo_sync(volume, pieces_of(await holder.backup(volume, kept=copy.engine_name)))
         self.world.feed.accepted(c.DeleteKeptCopy(copy.id))

@@ -71,7 +71,7 @@ class Node:
         self.gateway = VolumeGateway(self.nodes, self.data, backups)
 
     async def directory(self, name: str) -> Path:
-        return Path((await self.provider.engine_volume(name)).path)
+        return Path((await self.provider.ensure_engine_volume(name)).path)
 
 
 @pytest.fixture

@@ -138,11 +138,11 @@ def test_a_kill_at_any_step_leaves_the_old_or_the_new_contents(
     mixed = [each for each in killed if tree(each) not in (old, new)]
     assert bool(mixed) is has_quota
     if mixed:
-        killed += after_kills(mixed[-1], directories.undo_interrupted, tmp_path / "second")
+        killed += after_kills(mixed[-1], directories.undo_interrupted_overwrite, tmp_path / "second")
     results = []
     for each in killed:
         directories.remove_left_over(each)
-        directories.undo_interrupted(each)
+        directories.undo_interrupted_overwrite(each)
         assert names(each.parent) == ["_data"]
         results.append(tree(each))
     assert [each for each in results if each not in (old, new)] == []

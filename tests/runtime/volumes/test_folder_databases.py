@@ -335,7 +335,7 @@ async def test_a_database_is_replaced_only_after_its_writers_have_stopped(host, 
     write(local, {"app.db": "\0mine"})
     (task_id,) = world.state.tasks
     own = {} if writer == "foreign" else {**labels.own_labels("c1", "a"), labels.TASK: task_id}
-    writes = frozenset({(await host.provider.engine_volume("v")).name})
+    writes = frozenset({(await host.provider.ensure_engine_volume("v")).name})
     running = [
         ContainerState(
             engine_id="1", name="web", image="i", labels=own, status="running", created_at_s=0, writes=writes

@@ -82,7 +82,7 @@ class Cluster:
             unseal=bytes,
             urls=UserUrls(map(ip_network, allowed), lambda port, ipv6: True),
         )
-        return await provider.engine_volume("shop/films")
+        return await provider.ensure_engine_volume("shop/films")
 
     async def schedule(self, user, endpoint, method="POST", **place):
         target = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "key", **place}

@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.model.copy_record import DumpLoad
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.volume import Volume
-from consensus.queries.backups.undo import MAX_UNDO_COPIES, find_undo
+from consensus.queries.backups.undo import MAX_UNDO_COPIES, find_undo_copy
 from hivemind.orchestrator.stacks import undo_copies as expiry
 from runtime.volumes.copying import undo_copies
 from tests.runtime.volumes.hosts import World, pieces_of
@@ -30,12 +30,12 @@ async def host(tmp_path):
 
 async def restore(host, archive):
     host.bind("v", await host.data.restore("v", pieces_of(archive)))
-    return find_undo(host.world.state, host.world.state.volumes["v"])
+    return find_undo_copy(host.world.state, host.world.state.volumes["v"])
 
 
 def undo(host):
     state = host.world.state
-    host.world.feed.accepted(c.UndoVolume("v", find_undo(state, state.volumes["v"]).id))
+    host.world.feed.accepted(c.UndoVolume("v", find_undo_copy(state, state.volumes["v"]).id))
 
 
 def list_ending(host, after_s=0.0):
@@ -63,7 +63,7 @@ async def test_a_sync_is_undone_and_the_next_one_copies_the_files_again(host, tm
     await host.sync("v", local, overwrite=["page"])
     write(local, {"page": "second", "new/page": "new"})
     assert "`hivemind volume undo v" in (await host.sync("v", local)).kept
-    copy = find_undo(state(), state().volumes["v"])
+    copy = find_undo_copy(state(), state().volumes["v"])
     kept = read(Path((await host.provider.find_copy(copy.engine_name)).path))
     assert (kept.keys(), kept["files/page"]) == ({"changes.json", "files/page"}, "first")
     for command in (c.UndoVolume("v", copy.id), c.RestoreKeptCopy(copy.id, "v")):
@@ -143,6 +143,6 @@ async def test_the_copies_go_with_their_volume(host):
 async def test_neither_an_undo_nor_the_expiry_cuts_a_restore(host):
     kept = await host.data.keep("v", "the restore of b")
     load = DumpLoad(backup="b", app="db", undo_id=kept)
-    await host.provider.renew("v", await host.provider.engine_volume("v"), load)
+    await host.provider.renew("v", await host.provider.ensure_engine_volume("v"), load)
     assert not host.world.accepts(c.UndoVolume("v", kept))
     assert list_ending(host, WEEK_S) == []

@@ -93,5 +93,8 @@ def test_a_restored_cluster_has_nothing_of_a_test_whenever_its_state_was_saved(s
         assert [(table, key) for table in TABLES for key in getattr(new, table) if "verify-" in str(key)] == []
         assert (set(new.apps), set(new.volumes)) == ({"shop/db", "shop/web"}, {"shop/rows"})
         assert not new.stack_backups["shop"].tests.namespace
-        for lost in (missing_resources.list_lost_with_nodes(state, ()), missing_resources.list_unreadable(state, ())):
+        for lost in (
+            missing_resources.list_lost_with_nodes(state, ()),
+            missing_resources.list_undecryptable_values(state, ()),
+        ):
             assert "verify-" not in str(list(lost))

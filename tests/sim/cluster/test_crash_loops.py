@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from hivemind.alerting.senders import Senders
+from hivemind.alerting.senders import NotificationSender
 from hivemind.node.monitors import crashes
 from tests.support.waiting import wait_until
 
@@ -29,7 +29,7 @@ def test_a_crash_loop_is_reported_and_silences_the_heartbeat(simulate, monkeypat
         node.start()
         cluster.wait_ready([1])
 
-    monkeypatch.setattr(Senders, "send", send)
+    monkeypatch.setattr(NotificationSender, "send", send)
     monkeypatch.setattr(crashes, "STABLE_S", 40.0)
     cluster = simulate(nodes=1)
     node = cluster.node(1)

@@ -11,7 +11,7 @@ import trio
 import yaml
 from msgspec.structs import replace
 
-from hivemind.alerting.senders import Senders
+from hivemind.alerting.senders import NotificationSender
 from hivemind.node.components.wiring import Components
 from hivemind.recovery import state_backups
 from hivemind.terminal.remarks import ExitCode
@@ -224,7 +224,7 @@ def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(outbound, sit
         senders.add(current_node.get().number)
         return ""
 
-    monkeypatch.setattr(Senders, "send", send)
+    monkeypatch.setattr(NotificationSender, "send", send)
     with site.cluster.client(1) as client:
         secret = {"name": "url", "value": "http://127.0.0.1/ping"}
         client.post("/api/security/secrets/create", json=secret).raise_for_status()

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from consensus.apply.manual_changes import follow_newest
+from consensus.apply.manual_changes import unpin_versions
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.spec_merge import list_differences
-from consensus.model.spec_patch import IDENTITY_FIELDS, parse_patch, read_path
+from consensus.model.spec_patch import IDENTITY_FIELDS, get_value_at_path, parse_patch
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
 from tests.sim.cluster.test_added_databases import shop as shop
@@ -85,7 +85,7 @@ def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
             return msgspec.convert(request("GET", "/jobs/job")["spec"], JobSpec)
         spec = request("GET", f"/apps/{name}/history")["revisions"][0]["spec"]
         replicas = request("GET", f"/apps/{name}")["replicas"]
-        return follow_newest(msgspec.convert(spec | {"replicas": replicas}, AppSpec))
+        return unpin_versions(msgspec.convert(spec | {"replicas": replicas}, AppSpec))
 
     def change(services):
         # As with files, an existing app cannot change its mode.
@@ -104,7 +104,7 @@ def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
         for name in names:
             spec, patch = read(name), PATCHES[name]
             spec = replace(spec, image_digest=spec.pinned_image.partition("@")[2])
-            assert [read_path(spec, each.path) or None for each in parse_patch(patch)] == [
+            assert [get_value_at_path(spec, each.path) or None for each in parse_patch(patch)] == [
                 each.value or None for each in parse_patch(patch)
             ]
         manual = request("GET", f"/stacks/{shop.name}")["manual_changes"]
@@ -113,7 +113,7 @@ def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
     deploy("1")
     original = {name: read(name) for name in PATCHES}
     for name, patch in PATCHES.items():
-        assert all(read_path(original[name], each.path) != each.value for each in parse_patch(patch))
+        assert all(get_value_at_path(original[name], each.path) != each.value for each in parse_patch(patch))
     shop.admin("secret", "create", "token", "-n", shop.name, "--from-literal", "a=b")
     shop.admin("config-file", "create", "motd", "-n", shop.name, "--from-literal", "a=b")
     change({name: {"patch": patch} for name, patch in PATCHES.items()})

@@ -11,7 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from runtime.health import postgres_ping, sockets
-from runtime.health.port_verdict import Listener
+from runtime.health.port_verdict import ListeningSocket
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -34,7 +34,7 @@ class Shop:
 
     def _list_reachable(self, container):
         port = container.port_map.get(self.port, self.port)
-        return [Listener("tcp", IPv4Address("0.0.0.0"), port)] * (container.name in self.listening)
+        return [ListeningSocket("tcp", IPv4Address("0.0.0.0"), port)] * (container.name in self.listening)
 
     async def _serve(self, process):
         await trio.sleep(float(process.env.get("EXIT") or process.env.get("START", "inf")))

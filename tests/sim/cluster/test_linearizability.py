@@ -57,7 +57,7 @@ def test_plain_reads_are_rejected(simulate):
 @pytest.mark.parametrize("fault", ["isolate a follower", pytest.param("leader in a minority", marks=pytest.mark.soak)])
 def test_a_write_that_is_decided_on_stale_state_is_found(simulate, monkeypatch, fault):
     """A node that was cut off acknowledges a secret update without making it, because its replica has that value."""
-    monkeypatch.setattr(CatchUp, "prepare_write", lambda catch_up, *_: catch_up.prepare_leaderless())
+    monkeypatch.setattr(CatchUp, "prepare_write", lambda catch_up, *_: catch_up.catch_up_best_effort())
     monkeypatch.setattr(Call, "depend_on", lambda *_: None)
     wait_for_violation(start(simulate), r".* no order explains: write .*already has this value", fault)
 

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from runtime.health import sockets
-from runtime.health.port_verdict import Listener, SocketSnapshot
+from runtime.health.port_verdict import ListeningSocket, SocketSnapshot
 from tests.support.apps import containers, delete
 from tests.support.rollouts import wait_ended
 from tests.support.simulated.cluster import SimulatedCluster
@@ -55,7 +55,9 @@ async def listen(process: Process) -> int:
 def inspect_sockets(container: Any) -> SocketSnapshot:
     ports = [port for port in container.port_map.values() if (container.address, port) in listening]
     cpu_s = next(cpu_readings)
-    return SocketSnapshot(frozenset(Listener("tcp", IPv4Address(container.address), port) for port in ports), cpu_s)
+    return SocketSnapshot(
+        frozenset(ListeningSocket("tcp", IPv4Address(container.address), port) for port in ports), cpu_s
+    )
 
 
 @pytest.fixture(scope="module")

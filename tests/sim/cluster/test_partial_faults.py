@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from hivemind.alerting.senders import Senders
+from hivemind.alerting.senders import NotificationSender
 from hivemind.peer import client as peer_client
 from runtime.peers.errors import PeerUnreachable
 from tests.support.apps import containers, deploy
@@ -56,7 +56,7 @@ def notices(monkeypatch):
         sent.extend([*(f"+{each.id}" for each in notice.begun), *(f"-{each.id}" for each in notice.ended)])
         return ""
 
-    monkeypatch.setattr(Senders, "send", send)
+    monkeypatch.setattr(NotificationSender, "send", send)
     return sent
 
 

@@ -19,7 +19,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.outcomes import Refusal
-from consensus.replica.watch import Watch
+from consensus.replica.watch import AppliedIndexWatch
 from consensus.store import state as state_module
 from hivemind.node.components.wiring import Components
 from runtime.proxy.driver import ProxyDriver
@@ -171,7 +171,7 @@ def list_old_states(state):
 def work(tmp_path_factory):
     """By change, the Work in the small and in the large cluster."""
     cores, found, woken = [], {change: [] for change in CHANGES}, set()
-    make_parts, wait_past = Components.__init__, Watch.wait_past
+    make_parts, wait_past = Components.__init__, AppliedIndexWatch.wait_past
 
     def note_waiter(watch, index):
         woken.add(sys._getframe(1).f_code.co_qualname)
@@ -188,7 +188,7 @@ def work(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ProxyDriver, "_serve", configure_haproxy)
         patch.setattr(Components, "__init__", note_core)
-        patch.setattr(Watch, "wait_past", note_waiter)
+        patch.setattr(AppliedIndexWatch, "wait_past", note_waiter)
         with SimulatedCluster(nodes=2, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
             stage = Stage(cluster, cores)
             for name, numbers in (("few", range(FEW)), ("many", range(FEW, MANY))):

@@ -11,7 +11,7 @@ import pytest
 import trio
 import yaml
 
-from hivemind.dashboard import static_files
+from hivemind.dashboard import load_static_files
 from hivemind.progress.changes import CREDENTIAL, PUBLIC
 from hivemind.terminal.remarks import ExitCode
 from tests.support.simulated.cluster import SimulatedCluster
@@ -176,8 +176,8 @@ def test_a_plan_hides_passwords_by_the_rule_of_the_dashboard(stack):
     changed = {"TITLE": "My shop", "DB_PASSWORD": "hunter2", "DSN": "postgres://shop:hunter2@db/shop"}
     stack.write({"web": service("sleep 9999", environment=changed)})
     assert ("My shop" in stack.diff(), "hunter2" in stack.diff()) == (True, False)
-    assert f"/{CREDENTIAL.pattern}/i" in static_files()["/core/differences.js"].body.decode().replace("\\/", "/")
-    assert f"/{PUBLIC.pattern}/;" in static_files()["/parts/variables.js"].body.decode()
+    assert f"/{CREDENTIAL.pattern}/i" in load_static_files()["/core/differences.js"].body.decode().replace("\\/", "/")
+    assert f"/{PUBLIC.pattern}/;" in load_static_files()["/parts/variables.js"].body.decode()
 
 
 def test_a_second_deploy_starts_a_failed_migration_again(stack):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hivemind.backups.retention import list_recent
+from hivemind.backups.retention import list_recent_points
 from tests.sim.cluster.test_restores import open_shop  # noqa: F401
 
 HOUR_S = 3600
@@ -15,7 +15,7 @@ HOUR_S = 3600
 
 def list_kept(hours_ago, hours):
     points = [SimpleNamespace(id=each, at_s=-each * HOUR_S) for each in hours_ago]
-    return list(list_recent(points, hours))
+    return list(list_recent_points(points, hours))
 
 
 def test_recent_points_are_kept_whatever_the_newest_clock_said():

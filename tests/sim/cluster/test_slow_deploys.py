@@ -11,14 +11,14 @@ import yaml
 
 from runtime.engine.errors import EngineError
 from runtime.health import sockets
-from runtime.health.port_verdict import Listener
+from runtime.health.port_verdict import ListeningSocket
 from runtime.tasks import restart_grace
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 SLOW_S = 40
-WEB_SOCKETS = [Listener("tcp", IPv4Address("0.0.0.0"), 80)]
+WEB_SOCKETS = [ListeningSocket("tcp", IPv4Address("0.0.0.0"), 80)]
 HURRIED = {"x-hivemind": {"progress_deadline": "15s"}}
 AFTER_MIGRATION = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
 

@@ -12,7 +12,7 @@ from tests.support.waiting import wait_until
 
 @pytest.mark.slow
 def test_a_node_says_why_it_has_no_pool_until_it_can_have_one_and_makes_none(simulate, monkeypatch):
-    answers = [support.Support(problem="the kernel has no btrfs")]
+    answers = [support.PoolSupport(problem="the kernel has no btrfs")]
     looks = []
     monkeypatch.setattr(support, "detect_support", lambda *place: looks.append(place) or answers[-1])
     cluster = simulate(nodes=1)
@@ -22,7 +22,7 @@ def test_a_node_says_why_it_has_no_pool_until_it_can_have_one_and_makes_none(sim
         return json.loads(cluster.cli(1, "node", "info", node.name, "-o", "json").stdout)["storage_pool"]
 
     assert wait_until(show, 60, "the report") == {"available": False, "kind": "", "message": "the kernel has no btrfs"}
-    answers.append(support.Support("file"))
+    answers.append(support.PoolSupport("file"))
     wait_until(lambda: show() == {"available": True, "kind": "file", "message": ""}, 2 * RECHECK_S, "the next report")
 
     looks.clear()

@@ -81,7 +81,7 @@ def test_nodes_are_upgraded_one_at_a_time_with_the_leader_last_after_a_backup(cl
     report = upgrade(cluster, second.number, "--status")
     assert statuses(report) == {source.name: "current", second.name: "upgraded", chief.name: "upgraded"}
     assert f"{report['backup']} on {source.name}" in done.stdout
-    assert backup_file.describe(Path(report["backup"]))["apps"] == 1
+    assert backup_file.summarize_backup(Path(report["backup"]))["apps"] == 1
     assert Path(report["backup"]).stat().st_mode & 0o077 == 0
 
     again = upgrade(cluster, second.number)

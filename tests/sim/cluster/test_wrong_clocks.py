@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from consensus import clock
 from consensus.clock import SETTLED_S
 from consensus.queries.backups.stack_backups import has_backup
-from consensus.queries.future_times import find_future_s
+from consensus.queries.future_times import find_future_timestamps
 from hivemind.peer.identity import Identity
 from hivemind.peer.trust import Trust
 from hivemind.recovery import offline
@@ -71,7 +71,7 @@ def test_disaster_recovery_restores_the_last_state(simulate, tmp_path, error_s, 
     site.run("cluster", "correct-timestamps")
     state = read_state(cluster)
     assert [has_backup(state, volume) for volume in state.volumes.values()] == [True, True]
-    assert find_future_s(state, time.time()) == []
+    assert find_future_timestamps(state, time.time()) == []
     identity = Identity.load(cluster.node(1).data_dir)
     assert identity.valid_from_s < time.time()
     assert not identity.expired(time.time())
@@ -263,7 +263,7 @@ def test_a_cluster_that_was_founded_with_a_wrong_clock_accepts_its_own_certifica
         restart(cluster)
         time.sleep(15)
         identity = Identity.load(cluster.node(1).data_dir)
-        name = Trust(identity).check_peer(identity.certificate.public_bytes(Encoding.DER))
+        name = Trust(identity).check_peer_certificate(identity.certificate.public_bytes(Encoding.DER))
         assert name.node_id == cluster.node(1).name
     finally:
         cluster.stop()

@@ -26,17 +26,17 @@ from hivemind.orchestrator.volumes.controller import VolumeController
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.network.overlay.attachment import NetworkNotReady
-from runtime.volumes.fence.grants import Grants
+from runtime.volumes.fence.grants import LeaseRequester
 from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
 from runtime.volumes.fence.lease_renewer import FenceController
-from runtime.volumes.fence.promises import Promises
+from runtime.volumes.fence.promises import MirrorPromises
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.in_sync import InSyncDeps
-from runtime.volumes.mirrors.sender import Delivery
+from runtime.volumes.mirrors.sender import DeliveredRound
 from runtime.volumes.mirrors.services import LEASE, PROMISE, VERIFY_REPLICAS, MirrorStatus
-from runtime.volumes.mirrors.tickets import TicketServer
-from runtime.volumes.mounting.uses import VolumeUses
+from runtime.volumes.mirrors.tickets import WriteConfirmationServer
+from runtime.volumes.mounting.uses import VolumeUsageTracker
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
 from tests.consensus.making import running
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Signal
@@ -203,7 +203,9 @@ class Machine:
     async def _run(self, task_status):
         async with trio.open_nursery() as nursery:
             self.member = member = Member(self._network, self, nursery)
-            self._uses = VolumeUses(self, {}, partial(self._list_mounts, member), partial(self._find_copy, member))
+            self._uses = VolumeUsageTracker(
+                self, {}, partial(self._list_mounts, member), partial(self._find_copy, member)
+            )
             self._keeper = FenceController(
                 node_id=self.name,
                 cluster_id="c1",
@@ -211,7 +213,7 @@ class Machine:
                 proposer=member,
                 engine=self,
                 kernel=self,
-                grants=Grants(
+                grants=LeaseRequester(
                     self.name,
                     ask_leader=lambda request: member.call(member.leader, LEASE, request),
                     ask_mirror=lambda node_id, request: member.call(node_id, PROMISE, request),
@@ -224,8 +226,8 @@ class Machine:
             )
             self._links = []
             prepare = partial(self._prepare, member)
-            self._promises = Promises(member, lambda: member.state, report=self._report_rounds, prepare=prepare)
-            self.tickets = TicketServer(
+            self._promises = MirrorPromises(member, lambda: member.state, report=self._report_rounds, prepare=prepare)
+            self.tickets = WriteConfirmationServer(
                 member,
                 InSyncDeps(
                     fsm=member,
@@ -322,7 +324,7 @@ class Machine:
     async def _follow_tasks(self, member):
         tasks = {task.id: task for task in member.state.list_node_tasks(self.name)}
         for key in [*self.containers]:
-            if (task := tasks.get(labels.replica_of(key))) is None or not task.wanted:
+            if (task := tasks.get(labels.get_parent_task_id(key))) is None or not task.wanted:
                 await self._take_time()
                 self.containers.pop(key, None)
         if member.state.nodes[self.name].status is NodeStatus.LOST:
@@ -476,7 +478,7 @@ async def _find_no_damage(volumes):
 
 
 class Link:
-    """As `sender.Link`."""
+    """As `sender.ReplicationLink`."""
 
     def __init__(self, machine, member, group, node_id, engine_names):
         self.node_id, self.problem, self.delivered = node_id, "", None
@@ -527,7 +529,7 @@ class Link:
         self.unanswered_since_s = math.inf
         self.problem, self.heard_at_s = "", trio.current_time()
         duration_s = self.heard_at_s - at_s
-        self.delivered = Delivery(round=round_id, at_s=at_s, duration_s=duration_s, size_bytes=0, is_full=False)
+        self.delivered = DeliveredRound(round=round_id, at_s=at_s, duration_s=duration_s, size_bytes=0, is_full=False)
         now = member.state.volume_groups.get(group.id)
         if now is not None and Mirror(self.node_id) in now.mirrors:
             with suppress(ConsensusError):

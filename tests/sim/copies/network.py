@@ -10,9 +10,9 @@ from consensus.log.entry import CommandId, Entry, encode
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.outcomes import Refusal
 from consensus.raft.errors import BarrierFailed
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from consensus.replica.state_machine import StateMachine
-from consensus.replica.watch import Watch
+from consensus.replica.watch import AppliedIndexWatch
 from runtime.volumes.results import VolumeUnreachable
 
 WALL_START_S = 1_700_000_000.0
@@ -86,7 +86,7 @@ class Network:
         if not isinstance(outcome, Refusal):
             self._on_commit(command, before)
         self.changed.notify()
-        return Committed(number, outcome)
+        return CommittedCommand(number, outcome)
 
 
 class Member:
@@ -97,7 +97,7 @@ class Member:
     def __init__(self, network, machine, nursery):
         self.node_id = machine.name
         self.index, self.state = machine.stored
-        self.watch = Watch()
+        self.watch = AppliedIndexWatch()
         self.watch.advance(self.index)
         self.caught_up = trio.Event()
         self.leader, self.term = None, 0

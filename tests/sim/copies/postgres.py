@@ -1,5 +1,5 @@
 """A machine whose containers are PostgreSQL servers, and whose daemon runs the product's `SyncReplication` for them,
-or its `Fallback` while it cannot log in.
+or its `SyncReplicationFallback` while it cannot log in.
 
 The server, its WAL and `runtime.databases.receivers` are models. As in the product, no daemon is on the way of a
 commit: servers and receivers go on while their daemons are dead or frozen.
@@ -16,15 +16,15 @@ import trio
 from consensus import commands as c
 from consensus.model.database import DataFacts
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.databases import find_stream
+from consensus.queries.volumes.databases import find_wal_stream
 from consensus.queries.volumes.volume_groups import find_group
-from consensus.replica.background_proposals import try_command
-from runtime.databases.fallback import Fallback
+from consensus.replica.background_proposals import try_propose
+from runtime.databases.fallback import SyncReplicationFallback
 from runtime.databases.postmaster import ObservedServer
-from runtime.databases.server import Receiver, ReplicationProgress
+from runtime.databases.server import ReplicationProgress, WalReceiverStatus
 from runtime.databases.services import WHOLE
 from runtime.databases.session import SessionLost
-from runtime.databases.sync_replication import SyncReplication, SyncReplicationDeps, name_standby
+from runtime.databases.sync_replication import SyncReplication, SyncReplicationDeps, make_standby_name
 from runtime.volumes.results import VolumeUnreachable
 from tests.sim.copies.machine import Machine
 
@@ -117,7 +117,7 @@ class Server:
             self.followed = self.data.standby
         self._stream()
         confirmed = 0 if self.followed and self.sends_wal else len(self.data.wal)
-        if self.connection is not None and name_standby(self.connection.stream) == self.followed:
+        if self.connection is not None and make_standby_name(self.connection.stream) == self.followed:
             confirmed = self.connection.flushed
         return [self.pending.pop(place) for place in [*self.pending] if place < confirmed or place in self.cancelled]
 
@@ -164,8 +164,8 @@ class Server:
     async def observe(self, standby):
         await self._ask()
         connection, data, receiver = self.connection, self.data, None
-        if connection is not None and name_standby(connection.stream) == standby:
-            receiver = Receiver(
+        if connection is not None and make_standby_name(connection.stream) == standby:
+            receiver = WalReceiverStatus(
                 is_streaming=connection.replies > 0,
                 is_synchronous=data.standby == standby,
                 flushed=connection.flushed * RECORD_BYTES,
@@ -256,7 +256,7 @@ class DatabaseMachine(Machine):
             return
         facts = DataFacts(volume="data", major=18, line=copy.line, superuser="postgres")
         report = c.ReportDatabase("db", self.name, facts)
-        if member.state.databases["db"].data != facts and not (await try_command(member, report)).is_accepted:
+        if member.state.databases["db"].data != facts and not (await try_propose(member, report)).is_accepted:
             return
         deps = SyncReplicationDeps(
             node_id=self.name,
@@ -271,7 +271,7 @@ class DatabaseMachine(Machine):
             await SyncReplication("db", server, deps).run()
         except* SessionLost:
             pass
-        fallback = Fallback("db", server, deps, _has_engine)
+        fallback = SyncReplicationFallback("db", server, deps, _has_engine)
         while server.is_running and not self.settings.allows_login:
             await fallback.step("failed", "the password is wrong")
             await trio.sleep(1.0)
@@ -279,7 +279,7 @@ class DatabaseMachine(Machine):
     # -- as a mirror
 
     def _find_own_stream(self, member):
-        stream = find_stream(member.state, member.state.databases["db"])
+        stream = find_wal_stream(member.state, member.state.databases["db"])
         return stream if stream is not None and stream.node_id == self.name else None
 
     async def _start_receiver(self, member, server, stream_id, password, resumes):

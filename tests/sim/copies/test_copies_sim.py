@@ -36,7 +36,7 @@ from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes import leases
 from runtime.volumes.fence.networks import Networks
-from runtime.volumes.fence.promises import Promises
+from runtime.volumes.fence.promises import MirrorPromises
 from tests.consensus.making import Feed, spec
 from tests.sim.copies.machine import RESTART_LEASE_S, Machine, Row, run_inline
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Network
@@ -348,7 +348,7 @@ def skip_confirmation(monkeypatch):
 
 
 def forget_promises(monkeypatch):
-    monkeypatch.setattr(Promises, "_remaining_s", lambda self, key: -1000.0)
+    monkeypatch.setattr(MirrorPromises, "_remaining_s", lambda self, key: -1000.0)
 
 
 def start_timers_after_the_answer(monkeypatch):

@@ -26,18 +26,18 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.volumes.volume_groups import find_policy
 from hivemind.orchestrator.volumes import failover
-from runtime.volumes.fence.promises import Promises
-from runtime.volumes.mirrors.barrier import Barrier, NotConfirmed
+from runtime.volumes.fence.promises import MirrorPromises
+from runtime.volumes.mirrors.barrier import NotConfirmed, ReplicationBarrier
 from runtime.volumes.mirrors.in_sync import InSyncMirrors
 from tests.sim.copies.machine import Machine, Row
 from tests.sim.copies.test_copies_sim import LOSSES, WRITE_EVERY_S, World, simulate
 
-ALERT = AlertKind.RESPONSES_UNCONFIRMED.id_of("default")
+ALERT = AlertKind.RESPONSES_UNCONFIRMED.get_lifecycle_id("default")
 
 
 class ProxyMachine(Machine):
     async def _write_groups(self, member):
-        self.barrier = Barrier(member, member, member.caught_up.wait)
+        self.barrier = ReplicationBarrier(member, member, member.caught_up.wait)
         await member.caught_up.wait()
         member.nursery.start_soon(self.tickets.run)
         member.nursery.start_soon(self.barrier.run)
@@ -279,12 +279,12 @@ def continue_without_record(monkeypatch):
 
 
 def confirm_during_failover(monkeypatch):
-    monkeypatch.setattr(Promises, "is_following", lambda *_: True)
+    monkeypatch.setattr(MirrorPromises, "is_following", lambda *_: True)
 
 
 def ignore_change_of_writer(monkeypatch):
-    wait = Barrier.wait
-    monkeypatch.setattr(Barrier, "wait", lambda self, namespace, _: wait(self, namespace, math.inf))
+    wait = ReplicationBarrier.wait
+    monkeypatch.setattr(ReplicationBarrier, "wait", lambda self, namespace, _: wait(self, namespace, math.inf))
 
 
 @pytest.mark.slow

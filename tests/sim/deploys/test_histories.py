@@ -51,7 +51,7 @@ class History:
         self.world, self.rng = world, rng
         self.projects, self.rows, self.manual = {}, {}, set()
         self.accepted, self.problems, self.good = {}, [], 0
-        world.fsm.on_outcome(lambda *_: self.observe())
+        world.fsm.add_outcome_listener(lambda *_: self.observe())
 
     def observe(self):
         """Check what must hold after every entry of the log."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.apply.cluster_image import used_digests
+from consensus.apply.cluster_image import list_used_digests
 from consensus.model.user import Role
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
@@ -84,7 +84,7 @@ async def test_the_history_keeps_ten_deploys_and_ten_good_ones_of_code_with_thei
     for _ in range(10):
         await world.deploy({"api": service(2)})
     assert [row.number for row in world.history] == [1, 2, *range(5, 13)]
-    assert ("shop", digest) in used_digests(world.fsm.state, ["shop"])
+    assert ("shop", digest) in list_used_digests(world.fsm.state, ["shop"])
     for version in range(13, 25):
         await world.deploy({"api": service(version, "broken")})
     assert [row.number for row in world.history] == [1, 2, 12, *range(15, 25)]
@@ -94,10 +94,10 @@ async def test_the_history_keeps_ten_deploys_and_ten_good_ones_of_code_with_thei
         assert (await world.wait(number))["status"] == "succeeded"
     assert [row.number for row in world.history] == [1, 2, *range(27, 37)]
     for version in range(37, 46):
-        assert ("shop", digest) in used_digests(world.fsm.state, ["shop"])
+        assert ("shop", digest) in list_used_digests(world.fsm.state, ["shop"])
         await world.deploy({"api": service(version)})
     assert [row.number for row in world.history] == [2, *range(36, 46)]
-    assert ("shop", digest) not in used_digests(world.fsm.state, ["shop"])
+    assert ("shop", digest) not in list_used_digests(world.fsm.state, ["shop"])
     status, error = await roll_back(world, 1)
     assert (status, "the retained ones are: 2, 36" in error["message"]) == (404, True)
 

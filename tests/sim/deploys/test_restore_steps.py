@@ -17,13 +17,13 @@ from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.user import Role
-from consensus.queries.apps.image_updates import list_rolled_back
+from consensus.queries.apps.image_updates import list_rolled_back_digests
 from consensus.queries.backups.restores import find_newest_restore
 from consensus.queries.security.authors import find_author_permissions
-from hivemind.cli.commands.stacks.deploys import _merge_runs
+from hivemind.cli.commands.stacks.deploys import _merge_runs_and_deploys
 from hivemind.orchestrator.stacks.restores import CLOSED_LIMIT_S
 from hivemind.stack_drivers.restores import RestoreDriver
-from runtime.proxy.route_targets import app_targets
+from runtime.proxy.route_targets import build_app_targets
 from tests.api.test_routes_helm import installed
 from tests.hivemind.certificates.making import made
 from tests.sim.deploys.world import STACK, open_world, route, service
@@ -119,7 +119,7 @@ async def test_the_domain_opens_last_unless_a_service_takes_long(clock, world, s
     await restores.begin(restores.save())
     await restores.reach("starting")
     began_s = trio.current_time()
-    await restores.wait(lambda: not app_targets(world.fsm.state, world.app("web"))[0].page.maintenance)
+    await restores.wait(lambda: not build_app_targets(world.fsm.state, world.app("web"))[0].page.maintenance)
     assert trio.current_time() - began_s == pytest.approx(min(start_s, CLOSED_LIMIT_S), abs=10)
     await restores.reach("succeeded")
     assert restores.closed_at_sync == [(False, "starting")], "the proxies open the domain before the restore ends"
@@ -246,7 +246,7 @@ async def test_the_current_deploy_follows_restores_and_their_undo(clock, world):
         await trio.sleep(1)
         deploys = (await world.admin.get(f"/stacks/{STACK}/deploys"))["deploys"]
         numbers = [each["number"] for each in deploys if each["current"]]
-        assert [each["deploy"] for each in _merge_runs([], deploys, deploys) if each["current"]] == numbers
+        assert [each["deploy"] for each in _merge_runs_and_deploys([], deploys, deploys) if each["current"]] == numbers
         return numbers
 
     restores = Restores(world)
@@ -275,7 +275,7 @@ async def test_image_updates_skip_the_image_that_a_restore_has_abandoned(clock, 
     await trio.sleep(update_s)
     assert await restores.begin(saved) is None
     await restores.reach("succeeded")
-    assert (world.app("web").spec.image_digest, list_rolled_back(world.fsm.state, "shop/web")) == (old, (new,))
+    assert (world.app("web").spec.image_digest, list_rolled_back_digests(world.fsm.state, "shop/web")) == (old, (new,))
 
 
 async def test_certificates_network_policies_and_helm_releases_are_restored(clock, world):

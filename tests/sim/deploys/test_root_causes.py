@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from consensus.queries.root_causes import drop_repeated_runs
+from consensus.queries.root_causes import drop_repeated_crash_output
 from tests.api.conftest import Client
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
@@ -106,4 +106,4 @@ async def test_a_failed_rollback_keeps_the_first_failure_as_the_cause(clock, wor
     ],
 )
 def test_the_output_of_a_crash_loop_is_shown_once(log, kept):
-    assert drop_repeated_runs(log.split("|")) == kept.split("|")
+    assert drop_repeated_crash_output(log.split("|")) == kept.split("|")

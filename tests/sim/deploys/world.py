@@ -19,7 +19,7 @@ from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row, list_deploys
+from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row_by_name, list_deploys
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.stack_drivers.deploys import DeployDriver
 from tests.api import conftest as api
@@ -158,7 +158,7 @@ class DeployWorld(World):
         return list_deploys(self.fsm.state, STACK)
 
     def app(self, name: str) -> Any:
-        return find_row(self.fsm.state, "apps", STACK, name)
+        return find_row_by_name(self.fsm.state, "apps", STACK, name)
 
     def versions(self) -> dict[str, str]:
         """The version in the spec of each service."""

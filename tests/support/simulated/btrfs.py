@@ -88,7 +88,7 @@ class SimulatedBtrfs:
         patch.setattr(quotas, "set_limit", lambda path, limit: setattr(self._get(path), "limit_bytes", limit))
         patch.setattr(quotas, "read_usage", self._read_usage)
         patch.setattr(quotas, "maintain", lambda root, may_disable: None)
-        patch.setattr(support, "detect_support", lambda directory, docker_host: support.Support("path"))
+        patch.setattr(support, "detect_support", lambda directory, docker_host: support.PoolSupport("path"))
         patch.setattr(support, "needs_file", lambda root: False)
         patch.setattr(consistent_snapshots, "_snapshot_together", self._snapshot_together)
         patch.setattr(sync_base, "_has_attributes", lambda directory: False)
@@ -190,9 +190,11 @@ class SimulatedBtrfs:
             number = next(self._transactions)
             subvolume.digest, subvolume.info = digest, replace(subvolume.info, ctransid=number, generation=number)
 
-    def _read_usage(self, path: Path) -> quotas.Usage | None:
+    def _read_usage(self, path: Path) -> quotas.QuotaUsage | None:
         limit_bytes = self._get(path).limit_bytes
-        return None if limit_bytes is None else quotas.Usage(sum(len(e.data) for e in _read_tree(path)), limit_bytes)
+        return (
+            None if limit_bytes is None else quotas.QuotaUsage(sum(len(e.data) for e in _read_tree(path)), limit_bytes)
+        )
 
     def _identify(self, snapshot: Path) -> str:
         info = self._get(snapshot).info

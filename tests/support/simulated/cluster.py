@@ -48,7 +48,7 @@ from hivemind.node import heap, process
 from hivemind.node.host import engine as engine_choice
 from hivemind.node.host.lockfile import locked
 from hivemind.node.restart import Restart
-from hivemind.observability.loop_lag import LoopLag
+from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.tls_stream import TlsStream
 from runtime.data_mounts import memory_folder
 from runtime.volumes.archives import sealing
@@ -165,7 +165,7 @@ class SimulatedNode(Node):
             config = load(flags, clean_environment(), path)
             config.data_dir.mkdir(mode=0o700, exist_ok=True)
             with process.convert_startup_errors(), locked(config.data_dir), self._scope:
-                await process.run_node(config, LoopLag(), self._stop, Restart(config, lambda: config))
+                await process.run_node(config, LoopLagMonitor(), self._stop, Restart(config, lambda: config))
         except Exception as error:
             self.error = error
             is_expected = isinstance(error, ConfigError | StartupError)

@@ -10,10 +10,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
-from api.dispatch.call import refuse_problems
+from api.dispatch.call import raise_for_problems
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.scalars import parse_flag
+from api.formats.compose.loader.scalars import parse_boolean
 from api.http.errors import InvalidRequest
 from consensus.model.backup_policy import StackBackupSettings
 from consensus.model.namespace import short
@@ -38,16 +38,16 @@ def plan_backup_settings(
     else:
         try:
             if isinstance(given, Mapping) and "images" in given:
-                given = {**given, "images": parse_flag(given["images"], "images")}
+                given = {**given, "images": parse_boolean(given["images"], "images")}
             wanted = msgspec.convert(given, StackBackupSettings)
         except (msgspec.ValidationError, ComposeError) as error:
             raise InvalidRequest(f"{_PLACE}: {error}") from None
-        exclude = tuple(each if each.startswith("/") else _lower_volume(each) for each in wanted.exclude)
+        exclude = tuple(each if each.startswith("/") else _lowercase_volume_name(each) for each in wanted.exclude)
         wanted = replace(wanted, exclude=exclude, include=wanted.include or UNSET, from_file=True)
         wanted = replace(wanted, images=False if wanted.images is False else UNSET)
         known = {*volumes, *map(short, list_keys(state, "volumes", stack))}
         for problems in (wanted.list_size_problems(present), wanted.list_problems(known)):
-            refuse_problems((f"{_PLACE}.{field}", text) for field, text in problems)
+            raise_for_problems((f"{_PLACE}.{field}", text) for field, text in problems)
     if wanted == present or stack in state.previews:
         return {}
     if present.include:
@@ -57,6 +57,6 @@ def plan_backup_settings(
     return {"backup settings": Operation("PUT", f"/backups/stacks/{stack}", msgspec.to_builtins(wanted))}
 
 
-def _lower_volume(exclusion: str) -> str:
+def _lowercase_volume_name(exclusion: str) -> str:
     name, colon, pattern = exclusion.partition(":")
     return name.lower() + colon + pattern

@@ -17,22 +17,30 @@ from api.deploy_engine.notes import Note
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec
-from consensus.model.database import MIN_POSTGRES_MAJOR, POSTGRES_IMAGES, DatabaseKind, WithoutCopy, guess_major
+from consensus.model.database import (
+    MIN_POSTGRES_MAJOR,
+    POSTGRES_IMAGES,
+    DatabaseKind,
+    WithoutCopy,
+    guess_postgres_major,
+)
 from consensus.model.image import repository
 from consensus.model.volume import Volume
 
 
-class _Settings(Struct, frozen=True):
+class _DatabaseSettings(Struct, frozen=True):
     database: DatabaseKind | None = None
     without_copy: WithoutCopy = "continue"
 
 
-def add_databases(project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]) -> dict[str, AppSpec]:
+def apply_database_settings(
+    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
+) -> dict[str, AppSpec]:
     """Return `apps`, keyed by service name, with each service's `database` and `without_copy` settings applied."""
     result = dict(apps)
     for name, app in apps.items():
         own, place = project.services[name].get(EXTENSION), f"services.{name}.{EXTENSION}"
-        if isinstance(own, dict) and (given := convert_or_note(own, _Settings, place, notes)) is not None:
+        if isinstance(own, dict) and (given := convert_or_note(own, _DatabaseSettings, place, notes)) is not None:
             result[name] = replace(app, database=given.database, without_copy=given.without_copy)
     return result
 
@@ -61,21 +69,21 @@ def list_unmanaged_postgres_apps(apps: Mapping[str, AppSpec], volumes: Mapping[s
 
 def runs_postgres(app: AppSpec) -> bool:
     """Return whether the app runs a PostgreSQL server of a version that Hivemind can manage."""
-    major = guess_major(app.image)
+    major = guess_postgres_major(app.image)
     if not POSTGRES_IMAGES.fullmatch(repository(app.image).rpartition("/")[2]) or (
         major is not None and major < MIN_POSTGRES_MAJOR
     ):
         return False
-    words = list_start_words(app)
+    words = list_command_line_words(app)
     # The official entrypoint passes arguments that start with a dash to the server.
     return not words or words[0].startswith("-") or posixpath.basename(words[0]) == "postgres"
 
 
-def list_start_words(app: AppSpec) -> list[str]:
+def list_command_line_words(app: AppSpec) -> list[str]:
     """Return the app's entrypoint, command and arguments as words, without a leading `docker-entrypoint.sh`."""
-    words = [word for part in (app.entrypoint, app.command, app.args) for word in _list_words(part)]
+    words = [word for part in (app.entrypoint, app.command, app.args) for word in _split_command(part)]
     return words[1:] if words and posixpath.basename(words[0]) == "docker-entrypoint.sh" else words
 
 
-def _list_words(command: str | list[str] | None) -> list[str]:
+def _split_command(command: str | list[str] | None) -> list[str]:
     return command.split() if isinstance(command, str) else list(command or ())

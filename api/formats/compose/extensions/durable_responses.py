@@ -42,13 +42,13 @@ def add_durable_responses(
         if isinstance(own, dict) and own.get(FIELD, top.durable_responses) is True:
             is_requested = True
             if app.routes:
-                result[name] = _enable(app, own.get("routes") or [])
+                result[name] = _enable_durable_responses(app, own.get("routes") or [])
     if is_requested and not any(app.has_durable_routes for app in result.values()):
         notes.append(Note(f"{EXTENSION}.{FIELD}", "has no effect: it applies to HTTP routes, and none gets it"))
     return result
 
 
-def _enable(app: AppSpec, written: list[Any]) -> AppSpec:
+def _enable_durable_responses(app: AppSpec, written: list[Any]) -> AppSpec:
     """Enable durable responses on the app's routes, except redirects and routes that set the key themselves.
 
     `written` holds the routes as they appear in the file, and is empty if they come from labels.

@@ -37,7 +37,7 @@ _INTEGER = re.compile(r"[-+]?[0-9](_?[0-9]){0,17}")
 _DECIMAL = re.compile(r"[-+]?[0-9]{0,18}\.[0-9]+")
 
 
-class _Extension(Struct, frozen=True, forbid_unknown_fields=True):
+class _ServiceExtension(Struct, frozen=True, forbid_unknown_fields=True):
     """A service's `x-hivemind` settings. A string in `routes` is the short form of a route."""
 
     routes: list[HttpRoute | str] | None = None
@@ -87,14 +87,14 @@ def add_routes(
         unselected: the services that this deploy leaves unchanged. Their labels still affect other services' routes.
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()
-    static, refusals = _read_proxies(proxies, contents)
+    static, refusals = _read_traefik_config(proxies, contents)
     declared = read_label_definitions((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)
     claims: list[RouterClaim] = []
     translated: list[TranslatedRoute] = []
     for name, app in apps.items():
         place = f"services.{name}"
         extension = coerce_scalars(services[name].get(EXTENSION) or {})
-        given = convert_or_note(extension, _Extension, f"{place}.{EXTENSION}", notes)
+        given = convert_or_note(extension, _ServiceExtension, f"{place}.{EXTENSION}", notes)
         if given is None:
             continue
         if given.routes is not None:
@@ -111,7 +111,7 @@ def add_routes(
         claims += labelled.claims
         if name in proxies:
             # Traefik's other labels configure its dashboard, or apply to all domains.
-            notes += traefik.list_foreign_routers(name, labelled)
+            notes += traefik.warn_about_foreign_routers(name, labelled)
             continue
         notes += [
             note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS_WARNING or not labelled.routes
@@ -129,7 +129,7 @@ def add_routes(
     for each in restrict_overlapping_routes(translated, claims, notes):
         by_service.setdefault(each.router.service, []).append(each.route)
     result |= {name: _attach_routes(apps[name], routes) for name, routes in by_service.items()}
-    return RoutedApps(_drop_traefik(result, proxies.keys() & apps.keys(), notes), secrets)
+    return RoutedApps(_drop_traefik_services(result, proxies.keys() & apps.keys(), notes), secrets)
 
 
 def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
@@ -137,7 +137,7 @@ def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
 
     Scalars in compose files are parsed as strings, and so are the values of variables.
     """
-    kind = kind or inspect_type(_Extension)
+    kind = kind or inspect_type(_ServiceExtension)
     for each in kind.types if isinstance(kind, inspect.UnionType) else (kind,):
         match each, value:
             case inspect.StructType(fields=fields), dict():
@@ -154,7 +154,7 @@ def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
     return value
 
 
-def _read_proxies(
+def _read_traefik_config(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
 ) -> tuple[StaticConfig, list[Note]]:
     """Return the static configuration of the file's Traefik, and the refusals that apply if labels become routes."""
@@ -187,7 +187,7 @@ def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
     return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
 
 
-def _drop_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
+def _drop_traefik_services(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
     """Remove the Traefik services in `left_out`, and all dependencies on them.
 
     The nodes' built-in proxy serves the domains, on the ports that Traefik would bind.

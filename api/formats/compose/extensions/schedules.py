@@ -45,7 +45,7 @@ def read_schedules(
     return schedules
 
 
-def drop_server_settings(name: str, app: AppSpec, notes: list[Note]) -> AppSpec:
+def drop_long_running_settings(name: str, app: AppSpec, notes: list[Note]) -> AppSpec:
     """Return a scheduled service's app without the settings that apply only to long-running services.
 
     These settings only cause a warning, because services often inherit them through a YAML anchor or `extends`.
@@ -62,14 +62,14 @@ def drop_server_settings(name: str, app: AppSpec, notes: list[Note]) -> AppSpec:
     return replace(app, labels=labels, ports=[], health_check=None, image_updates=None, database=None)
 
 
-def make_jobs(
+def make_scheduled_jobs(
     services: Mapping[str, ComposeService],
     apps: Mapping[str, AppSpec],
     schedules: Mapping[str, Mapping[str, Any]],
     notes: list[Note],
 ) -> dict[str, JobSpec]:
     """Return a job for each service in `schedules`. `apps` and the result are keyed by app name."""
-    notes += _check_dependents(services, schedules)
+    notes += _refuse_depends_on_scheduled(services, schedules)
     jobs = {}
     for service, settings in schedules.items():
         app, place = apps.get(service.lower()), f"services.{service}"
@@ -118,7 +118,9 @@ def _make_job(app: AppSpec, settings: Mapping[str, Any], place: str, notes: list
     return job
 
 
-def _check_dependents(services: Mapping[str, ComposeService], scheduled: Mapping[str, object]) -> Iterator[Note]:
+def _refuse_depends_on_scheduled(
+    services: Mapping[str, ComposeService], scheduled: Mapping[str, object]
+) -> Iterator[Note]:
     for name, service in services.items():
         for needed in sorted(service.depends_on.keys() & scheduled.keys()):
             message = f"expected a service without a schedule: a deploy does not run {needed}, so {name} cannot wait"

@@ -12,7 +12,7 @@ from msgspec import inspect
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
-from api.deploy_engine.volume_policies import read_request
+from api.deploy_engine.volume_policies import parse_volume_policy
 from api.formats.compose.extensions.routes import EXTENSION, coerce_scalars
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec
@@ -54,4 +54,4 @@ def read_volume_policies(
 
 
 def _read(fields: Mapping[str, object], place: str, notes: list[Note]) -> PolicyRequest | None:
-    return read_request(coerce_scalars(fields, inspect.type_info(PolicyRequest)), place, notes)
+    return parse_volume_policy(coerce_scalars(fields, inspect.type_info(PolicyRequest)), place, notes)

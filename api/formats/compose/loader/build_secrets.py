@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project
-from api.formats.compose.loader.local_files import read_limited
+from api.formats.compose.loader.local_files import read_size_limited_file
 
 Decrypt = Callable[[Path, bytes], bytes]
 
@@ -48,7 +48,7 @@ def _list_build_secrets(project: Project) -> set[str]:
 
 def _read_secret(name: str, item: Mapping[str, Any], variables: Mapping[str, str], decrypt: Decrypt) -> bytes | None:
     if "file" in item:
-        return decrypt(Path(item["file"]), read_limited(f"secrets.{name}", Path(item["file"])))
+        return decrypt(Path(item["file"]), read_size_limited_file(f"secrets.{name}", Path(item["file"])))
     if "environment" not in item:
         raise ComposeError(f"secrets.{name}: expected `file` or `environment` for a build, as under docker compose")
     value = variables.get(item["environment"])

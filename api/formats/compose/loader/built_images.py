@@ -14,7 +14,7 @@ PUBLIC_PREFIXES = ("VITE_", "NEXT_PUBLIC_", "REACT_APP_", "PUBLIC_", "NUXT_PUBLI
 """Prefixes of the variables that JavaScript bundlers embed in files served to browsers."""
 
 
-def record_build_settings(settings: StackBuild) -> str:
+def format_build_settings_line(settings: StackBuild) -> str:
     """Return the comment line that records `settings` in a generated compose file, or "" for the defaults.
 
     It is the file's second line.
@@ -33,16 +33,16 @@ def has_build_settings(text: str, settings: StackBuild) -> bool:
     return (line.removeprefix(_SETTINGS_MARKER) if line.startswith(_SETTINGS_MARKER) else "") == settings.digest
 
 
-def name_image(project: str, name: str, service: Mapping[str, Any]) -> str:
+def get_service_image_name(project: str, name: str, service: Mapping[str, Any]) -> str:
     """Return the image name of the service `name`: its `image`, or else docker compose's default name."""
     return str(service.get("image") or f"{project}-{name}".lower())
 
 
 def is_folder(named_context: str) -> bool:
     """Return whether a value of `additional_contexts` is a directory rather than a URL, image or service."""
-    return not is_remote(named_context) and not named_context.startswith("service:")
+    return not is_remote_context(named_context) and not named_context.startswith("service:")
 
 
-def is_remote(context: str) -> bool:
+def is_remote_context(context: str) -> bool:
     """Return whether a build context is a URL rather than a directory."""
     return "://" in context or context.startswith(("git@", "github.com/"))

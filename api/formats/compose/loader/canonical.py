@@ -3,7 +3,7 @@
 The result has the shape of ``docker compose config --format json``. Keys that begin with ``x-`` are dropped, except
 `x-hivemind` in services, in volumes and at the top level. Other unknown keys are errors.
 
-A string that refers to a secret variable is converted later, by `convert_deferred`. Until then, a number, size or
+A string that refers to a secret variable is converted later, by `convert_deferred_field`. Until then, a number, size or
 boolean stays a string, and a port, mount or device keeps its short syntax in the field `short`.
 """
 
@@ -15,30 +15,30 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from api.formats.compose.loader.built_images import is_folder, is_remote
+from api.formats.compose.loader.built_images import is_folder, is_remote_context
 from api.formats.compose.loader.documents import Override, Reset
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.ports import expand_ports
 from api.formats.compose.loader.references import has_reference
 from api.formats.compose.loader.scalars import (
+    parse_boolean,
     parse_command,
-    parse_flag,
     parse_integer,
-    parse_items,
     parse_labels,
+    parse_list,
     parse_mapping,
     parse_number,
-    parse_one_or_more,
     parse_optional_text,
     parse_pairs,
     parse_size,
+    parse_string_list,
+    parse_string_or_list,
     parse_text,
-    parse_texts,
 )
 from api.formats.compose.loader.volumes import expand_volume, resolve_path
 from consensus.model.secret_references import REFERENCE
 
-Convert = Callable[[Any, str, Path], Any]
+Converter = Callable[[Any, str, Path], Any]
 """A converter. It takes a value, the value's location for error messages, and the folder of its file."""
 _SHORT = "short"
 _NO_FOLDER = Path("/")
@@ -49,7 +49,7 @@ def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     return _convert_fields(document, "", folder, _PROJECT)
 
 
-def convert_deferred(section: str, name: str | int, key: str | int, value: Any) -> Any:
+def convert_deferred_field(section: str, name: str | int, key: str | int, value: Any) -> Any:
     """Convert a field whose conversion was deferred until its secret values were substituted.
 
     Raises ComposeError.
@@ -77,11 +77,11 @@ def _is_local_mount(mount: Any) -> bool:
     return isinstance(mount, str) and mount.startswith((".", "~"))
 
 
-def _make_scalar_converter(convert: Callable[[Any, str], Any]) -> Convert:
+def _make_scalar_converter(convert: Callable[[Any, str], Any]) -> Converter:
     return lambda value, place, folder: convert(value, place)
 
 
-def _make_typed_converter(convert: Callable[[Any, str], Any]) -> Convert:
+def _make_typed_converter(convert: Callable[[Any, str], Any]) -> Converter:
     """Build a converter for a number, size or boolean.
 
     It leaves strings with a secret reference, and already converted values, unchanged.
@@ -91,7 +91,7 @@ def _make_typed_converter(convert: Callable[[Any, str], Any]) -> Convert:
     )
 
 
-def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Convert]) -> dict[str, Any]:
+def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Converter]) -> dict[str, Any]:
     given = parse_mapping(value, place or "the file")
     result: dict[str, Any] = {}
     for name, item in given.items():
@@ -99,7 +99,7 @@ def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Co
         if name.startswith("x-") and name not in known:
             continue
         if name not in known:
-            raise ComposeError(f"{where}: unknown key{_suggest(name, known)}")
+            raise ComposeError(f"{where}: unknown key{_suggest_similar_key(name, known)}")
         if isinstance(item, Reset):
             result[name] = item
         elif isinstance(item, Override):
@@ -109,16 +109,16 @@ def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Co
     return result
 
 
-def _suggest(name: str, known: Iterable[str]) -> str:
+def _suggest_similar_key(name: str, known: Iterable[str]) -> str:
     close = difflib.get_close_matches(name, known, n=1)
     return f"; did you mean {close[0]!r}?" if close else ""
 
 
-def _make_object_converter(**known: Convert) -> Convert:
+def _make_object_converter(**known: Converter) -> Converter:
     return lambda value, place, folder: _convert_fields(value, place, folder, known)
 
 
-def _make_map_converter(convert: Convert) -> Convert:
+def _make_map_converter(convert: Converter) -> Converter:
     """Build a converter for a mapping from names to values of one kind. A name may have no value."""
 
     def converted(value: Any, place: str, folder: Path) -> dict[str, Any]:
@@ -131,13 +131,13 @@ def _make_map_converter(convert: Convert) -> Convert:
     return converted
 
 
-def _make_list_converter(convert: Convert) -> Convert:
+def _make_list_converter(convert: Converter) -> Converter:
     return lambda value, place, folder: [
-        convert(item, f"{place}[{i}]", folder) for i, item in enumerate(parse_items(value, place))
+        convert(item, f"{place}[{i}]", folder) for i, item in enumerate(parse_list(value, place))
     ]
 
 
-def _allow_string_shorthand(field: str, long: Convert, *, is_required: bool = True) -> Convert:
+def _allow_string_shorthand(field: str, long: Converter, *, is_required: bool = True) -> Converter:
     """Build a converter for an object that may also be written as a string, which then sets `field`."""
 
     def converted(value: Any, place: str, folder: Path) -> Any:
@@ -150,17 +150,17 @@ def _allow_string_shorthand(field: str, long: Convert, *, is_required: bool = Tr
 
 
 def _convert_label_files(value: Any, place: str, folder: Path) -> list[str]:
-    return [resolve_path(path, folder) for path in parse_one_or_more(value, place)]
+    return [resolve_path(path, folder) for path in parse_string_or_list(value, place)]
 
 
 def _convert_path(value: Any, place: str, folder: Path) -> str:
     return resolve_path(parse_text(value, place), folder)
 
 
-def _convert_context(value: Any, place: str, folder: Path) -> str:
+def _convert_build_context(value: Any, place: str, folder: Path) -> str:
     """Convert a build context: resolve a directory, and leave a repository URL unchanged."""
     context = parse_text(value, place)
-    return context if is_remote(context) else resolve_path(context, folder)
+    return context if is_remote_context(context) else resolve_path(context, folder)
 
 
 def _convert_named_contexts(value: Any, place: str, folder: Path) -> dict[str, Any]:
@@ -186,7 +186,7 @@ def _accept_anything(value: Any, place: str, folder: Path) -> Any:
 
 def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     ports: list[dict[str, Any]] = []
-    for i, item in enumerate(parse_items(value, place)):
+    for i, item in enumerate(parse_list(value, place)):
         where = f"{place}[{i}]"
         if has_reference(item):
             # Record the target, so that the port can still be suggested for a domain.
@@ -201,7 +201,7 @@ def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]
 
 def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     mounts = []
-    for i, item in enumerate(parse_items(value, place)):
+    for i, item in enumerate(parse_list(value, place)):
         where = f"{place}[{i}]"
         mount = _expand_mount(item, where, folder) if isinstance(item, str) else _VOLUME(item, where, folder)
         if mount.get("type") == "bind" and not isinstance(item, str):
@@ -228,7 +228,7 @@ def _expand_mount(short: str, place: str, folder: Path) -> dict[str, Any]:
 
 def _convert_devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     devices = []
-    for i, item in enumerate(parse_items(value, place)):
+    for i, item in enumerate(parse_list(value, place)):
         if has_reference(item):
             devices.append({_SHORT: item, "target": item.split(":")[:2][-1]})
         elif isinstance(item, str):
@@ -240,9 +240,9 @@ def _convert_devices(value: Any, place: str, folder: Path) -> list[dict[str, Any
     return devices
 
 
-def _depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
+def _convert_depends_on(value: Any, place: str, folder: Path) -> dict[str, Any]:
     if isinstance(value, list):
-        value = dict.fromkeys(parse_texts(value, place))
+        value = dict.fromkeys(parse_string_list(value, place))
     started = {"condition": "service_started", "required": True}
     return {name: {**started, **item} for name, item in _make_map_converter(_DEPENDENCY)(value, place, folder).items()}
 
@@ -253,18 +253,18 @@ def _convert_extra_hosts(value: Any, place: str, folder: Path) -> list[str]:
     Only the first colon is a separator, since IPv6 addresses have colons.
     """
     if isinstance(value, list):
-        hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_texts(value, place)]
+        hosts = [item if "=" in item else item.replace(":", "=", 1) for item in parse_string_list(value, place)]
     else:
         hosts = [
             f"{name}={address}"
             for name, addresses in parse_mapping(value, place).items()
-            for address in parse_one_or_more(addresses, f"{place}.{name}")
+            for address in parse_string_or_list(addresses, f"{place}.{name}")
         ]
     return [re.sub(r"=\[(.*)\]\Z", r"=\1", host) for host in hosts]
 
 
 def _convert_healthcheck_test(value: Any, place: str, folder: Path) -> list[str]:
-    return ["CMD-SHELL", value] if isinstance(value, str) else parse_texts(value, place)
+    return ["CMD-SHELL", value] if isinstance(value, str) else parse_string_list(value, place)
 
 
 def _convert_ulimit(value: Any, place: str, folder: Path) -> Any:
@@ -273,21 +273,21 @@ def _convert_ulimit(value: Any, place: str, folder: Path) -> Any:
 
 def _convert_env_files(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     files = _make_list_converter(_allow_string_shorthand("path", _ENV_FILE))(
-        parse_one_or_more(value, place) if isinstance(value, str) else value, place, folder
+        parse_string_or_list(value, place) if isinstance(value, str) else value, place, folder
     )
     return [{"required": True, **file} for file in files]
 
 
 def _convert_service_networks(value: Any, place: str, folder: Path) -> dict[str, Any]:
     if isinstance(value, list):
-        return dict.fromkeys(parse_texts(value, place))
+        return dict.fromkeys(parse_string_list(value, place))
     return {
         name: None if item is None else _SERVICE_NETWORK(item, f"{place}.{name}", folder)
         for name, item in parse_mapping(value, place).items()
     }
 
 
-def _make_external_converter(**known: Convert) -> Convert:
+def _make_external_converter(**known: Converter) -> Converter:
     """Build a converter for a top-level object that may be `external`.
 
     It also accepts the legacy syntax, in which `external` is a mapping with the object's name.
@@ -307,9 +307,9 @@ def _make_external_converter(**known: Convert) -> Convert:
 
 
 _TEXT, _OPTIONAL = map(_make_scalar_converter, (parse_text, parse_optional_text))
-_FLAG, _INTEGER, _NUMBER, _SIZE = map(_make_typed_converter, (parse_flag, parse_integer, parse_number, parse_size))
+_FLAG, _INTEGER, _NUMBER, _SIZE = map(_make_typed_converter, (parse_boolean, parse_integer, parse_number, parse_size))
 _TEXTS, _ONE_OR_MORE, _PAIRS, _LABELS, _COMMAND = map(
-    _make_scalar_converter, (parse_texts, parse_one_or_more, parse_pairs, parse_labels, parse_command)
+    _make_scalar_converter, (parse_string_list, parse_string_or_list, parse_pairs, parse_labels, parse_command)
 )
 _PORT = _make_object_converter(
     name=_TEXT, mode=_TEXT, host_ip=_TEXT, target=_INTEGER, published=_TEXT, protocol=_TEXT, app_protocol=_TEXT
@@ -373,7 +373,7 @@ _DEPLOY = _make_object_converter(
     ),
 )
 _BUILD = _make_object_converter(
-    context=_convert_context,
+    context=_convert_build_context,
     dockerfile=_TEXT,
     dockerfile_inline=_TEXT,
     args=_PAIRS,
@@ -421,7 +421,7 @@ _SERVICE = _make_object_converter(
     cpus=_NUMBER,
     cpuset=_TEXT,
     credential_spec=_accept_anything,
-    depends_on=_depends_on,
+    depends_on=_convert_depends_on,
     deploy=_DEPLOY,
     develop=_accept_anything,
     device_cgroup_rules=_TEXTS,
@@ -497,7 +497,7 @@ _SERVICE = _make_object_converter(
 _CONTENT = {"file": _convert_path, "environment": _TEXT, "content": _TEXT, "template_driver": _TEXT}
 _VOLUME_SETTINGS = {"x-hivemind": _make_scalar_converter(parse_mapping)}
 _NULLABLE = frozenset({"command", "entrypoint"})
-_PROJECT: Mapping[str, Convert] = {
+_PROJECT: Mapping[str, Converter] = {
     "name": _TEXT,
     "version": _TEXT,
     "include": _make_list_converter(

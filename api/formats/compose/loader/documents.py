@@ -47,7 +47,7 @@ def parse_documents(
         raise ComposeError(_describe_syntax_error(error)) from None
     except (yaml.YAMLError, ValueError) as error:
         raise ComposeError(f"neither YAML nor JSON: {error}") from None
-    builder = _ListMerger() if merges_lists else _Builder()
+    builder = _ListMergingBuilder() if merges_lists else _YamlValueBuilder()
     documents = [builder.value(node) for node in nodes]
     for document in documents:
         if not isinstance(document, dict):
@@ -63,15 +63,15 @@ def _describe_syntax_error(error: yaml.MarkedYAMLError) -> str:
     return f"line {mark.line + 1}: neither YAML nor JSON: {error.problem or error.context}"
 
 
-class _Builder:
+class _YamlValueBuilder:
     def value(self, node: yaml.Node) -> Any:
         if node.tag == "!reset":
             return Reset()
         if node.tag == "!override":
-            return Override(self._build_plain(node))
-        return self._build_plain(node)
+            return Override(self._build_untagged(node))
+        return self._build_untagged(node)
 
-    def _build_plain(self, node: yaml.Node) -> Any:
+    def _build_untagged(self, node: yaml.Node) -> Any:
         if isinstance(node, yaml.MappingNode):
             return self._build_mapping(node)
         if isinstance(node, yaml.SequenceNode):
@@ -84,14 +84,14 @@ class _Builder:
         for key, value in node.value:
             name = str(key.value)
             if key.tag == _MERGE:
-                others += self._list_merged(value)
+                others += self._list_merge_key_mappings(value)
             elif name in own:
                 raise ComposeError(f"line {key.start_mark.line + 1}: duplicate key {name!r}")
             else:
                 own[name] = self.value(value)
         return {name: value for mapping in (*reversed(others), own) for name, value in mapping.items()}
 
-    def _list_merged(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
+    def _list_merge_key_mappings(self, node: yaml.Node) -> Iterator[dict[str, Any]]:
         """Yield the mappings that the merge key `<<` adds. Earlier mappings take precedence."""
         for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
             value = self.value(item)
@@ -100,17 +100,17 @@ class _Builder:
             yield value
 
 
-class _ListMerger(_Builder):
+class _ListMergingBuilder(_YamlValueBuilder):
     """Builder that allows `<<` to merge a list of strings into a mapping.
 
     The result is that list, followed by the mapping's own keys as ``NAME=value``.
     """
 
-    def _build_plain(self, node: yaml.Node) -> Any:
+    def _build_untagged(self, node: yaml.Node) -> Any:
         pairs = node.value if isinstance(node, yaml.MappingNode) else []
         merged = [item for key, value in pairs if _is_list_merge(key, value) for item in self.value(value)]
         if not merged:
-            return super()._build_plain(node)
+            return super()._build_untagged(node)
         own = self._build_mapping(yaml.MappingNode(node.tag, [each for each in pairs if not _is_list_merge(*each)]))
         if not all(isinstance(value, str | None) for value in own.values()):
             raise ComposeError(f"line {node.start_mark.line + 1}: expected only texts beside a list after `<<`")

@@ -157,14 +157,14 @@ def split_assignments(text: str, *, raw: bool = False) -> Iterator[Assignment]:
             at += len(text[at:end]) - len(text[at:end].lstrip(_LEADING_SPACE))
             quote = text[at : at + 1]
             if quote in _QUOTED:
-                value, at = _read_quoted(text, at, line, name)
+                value, at = _read_quoted_value(text, at, line, name)
                 yield Assignment(line, name, value, quote)
                 continue
             yield Assignment(line, name, text[at:end].partition(" #")[0].rstrip())
         at = end + 1
 
 
-def _read_quoted(text: str, at: int, line: int, name: str) -> tuple[str, int]:
+def _read_quoted_value(text: str, at: int, line: int, name: str) -> tuple[str, int]:
     """Return the text inside the quotes that open at `at`, and the offset of the next line."""
     found = _QUOTED[text[at]].match(text, at)
     if found is None:

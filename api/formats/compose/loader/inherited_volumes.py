@@ -18,17 +18,17 @@ def inherit_volumes(services: Mapping[str, Any], allowance: Allowance) -> tuple[
     file, or a service with an anonymous volume, which belongs to a single replica. Raises TooLarge.
     """
     result, warnings = dict(services), []
-    sources = {name: _list_sources(service) for name, service in services.items()}
+    sources = {name: _parse_volumes_from(service) for name, service in services.items()}
     try:
         order = list(TopologicalSorter({name: dict(named) for name, named in sources.items()}).static_order())
     except CycleError:
         return result, []
     for name in order:
         named = sources.get(name)
-        if not named or not all(_can_share(result.get(source)) for source, _ in named):
+        if not named or not all(_has_inheritable_mounts(result.get(source)) for source, _ in named):
             continue
         own = result[name].get("volumes") or []
-        if not _are_mounts(own):
+        if not _is_valid_mount_list(own):
             continue
         mounts = {}
         for source, mode in named:
@@ -44,19 +44,19 @@ def inherit_volumes(services: Mapping[str, Any], allowance: Allowance) -> tuple[
     return result, warnings
 
 
-def _list_sources(service: Mapping[str, Any]) -> list[tuple[str, str]]:
+def _parse_volumes_from(service: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return (service, mode) for each entry of `volumes_from`. The service is "" for entries of any other form."""
     given = service.get("volumes_from")
     parts = [str(entry).partition(":") for entry in given] if isinstance(given, list) else []
     return [(name if mode in ("", "ro", "rw") else "", mode) for name, _, mode in parts]
 
 
-def _are_mounts(mounts: Any) -> bool:
+def _is_valid_mount_list(mounts: Any) -> bool:
     return isinstance(mounts, list) and all(isinstance(m, dict) and isinstance(m.get("target"), str) for m in mounts)
 
 
-def _can_share(service: Mapping[str, Any] | None) -> bool:
-    if service is None or service.get("volumes_from") or not _are_mounts(mounts := service.get("volumes")):
+def _has_inheritable_mounts(service: Mapping[str, Any] | None) -> bool:
+    if service is None or service.get("volumes_from") or not _is_valid_mount_list(mounts := service.get("volumes")):
         return False
     shared = [mount for mount in mounts or () if mount.get("type") != "tmpfs"]
     return bool(shared) and all(mount.get("source") for mount in shared)

@@ -62,12 +62,12 @@ def interpolate(
     missing: set[str] = set() if unset is None else unset
     try:
         known = _Variables(variables, allowance or get_allowance("variables"), has_fallbacks)
-        return _expand(text, known, missing, depth=0)
+        return _expand_variables(text, known, missing, depth=0)
     except TooLarge as error:
         raise ComposeError(str(error)) from None
 
 
-def _expand(text: str, variables: _Variables, unset: set[str], *, depth: int) -> str:
+def _expand_variables(text: str, variables: _Variables, unset: set[str], *, depth: int) -> str:
     check_depth(depth)
     parts, at = [], 0
     while (dollar := text.find("$", at)) >= 0:
@@ -75,7 +75,7 @@ def _expand(text: str, variables: _Variables, unset: set[str], *, depth: int) ->
         if text.startswith("${", dollar):
             value, at = _expand_braced(text, dollar, variables, unset, depth)
         elif name := _NAME.match(text, dollar + 1):
-            value, at = _look_up(name[0], variables, unset), name.end()
+            value, at = _look_up_variable(name[0], variables, unset), name.end()
         else:
             value, at = "$", dollar + (2 if text.startswith("$$", dollar) else 1)
         parts.append(value)
@@ -91,9 +91,9 @@ def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], d
     if name is None:
         raise _make_syntax_error(text)
     if text.startswith("}", name.end()):
-        return _look_up(name[0], variables, unset), name.end() + 1
+        return _look_up_variable(name[0], variables, unset), name.end() + 1
     operator = _OPERATOR.match(text, name.end())
-    if operator is None or (end := _find_closing(text, operator.end())) < 0:
+    if operator is None or (end := _find_closing_brace(text, operator.end())) < 0:
         raise _make_syntax_error(text)
     sign = operator[0][-1]
     key = variables.choose(name[0]) if sign == "?" else name[0]
@@ -101,13 +101,13 @@ def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], d
     has_value = bool(given) if operator[0].startswith(":") else given is not None
     if has_value is not (sign == "+"):
         return variables.use(key), end + 1
-    word = _expand(text[operator.end() : end], variables, unset, depth=depth + 1)
+    word = _expand_variables(text[operator.end() : end], variables, unset, depth=depth + 1)
     if sign == "?":
         raise ComposeError(f"the variable {name[0]} is required{f': {word}' if word else ''}")
     return word, end + 1
 
 
-def _find_closing(text: str, at: int) -> int:
+def _find_closing_brace(text: str, at: int) -> int:
     """Return the offset of the brace that closes the word starting at `at`.
 
     That is the balancing brace, or else the last closing brace on the line, or else -1.
@@ -125,7 +125,7 @@ def _find_closing(text: str, at: int) -> int:
     return last
 
 
-def _look_up(name: str, variables: _Variables, unset: set[str]) -> str:
+def _look_up_variable(name: str, variables: _Variables, unset: set[str]) -> str:
     if (name := variables.choose(name)) not in variables.values:
         unset.add(name)
     return variables.use(name)

@@ -17,13 +17,13 @@ from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.merging import drop_merge_markers, merge
 from api.formats.compose.loader.ports import count_ports
-from api.formats.compose.loader.references import fill_local_fields, has_reference
+from api.formats.compose.loader.references import fill_load_time_fields, has_reference
 from api.formats.compose.loader.volumes import resolve_path
 from api.formats.compose.partial_deploys import list_written_paths
 from api.formats.text_files import decode_file
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.expansion import Allowance, TooLarge
-from consensus.model.secret_references import describe_exposure, fill, list_variables
+from consensus.model.secret_references import describe_exposure, fill_in_secret_values, list_variables
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES = (
@@ -48,11 +48,11 @@ _ACCEPTS_DATABASE_URL = re.compile(r"x-(?!hivemind)|services\.[^.]+\.(environmen
 These are the fields that can keep its password hidden, and extensions, which only serve as YAML anchors.
 """
 
-Read = Callable[[Path], bytes]
+FileReader = Callable[[Path], bytes]
 """A function that reads a file. It may raise OSError."""
 
 
-class Folder(Struct, frozen=True):
+class VolumeFolder(Struct, frozen=True):
     """A local directory that a volume represents. The directory need not exist.
 
     Attributes:
@@ -94,7 +94,7 @@ class Project(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     variables: Mapping[str, str] = {}
     beside: frozenset[Path] = frozenset()
-    folders: Mapping[str, Folder] = {}
+    folders: Mapping[str, VolumeFolder] = {}
     embedded: frozenset[Path] = frozenset()
     inactive: Mapping[str, list[str]] = {}
     files: frozenset[Path] = frozenset()
@@ -113,7 +113,7 @@ class Project(Struct, frozen=True, kw_only=True):
         return {**self.document, **inactive} if self.inactive else self.document
 
 
-class _Scope(Struct, frozen=True, kw_only=True):
+class _FileScope(Struct, frozen=True, kw_only=True):
     """The base folder and variables that apply to one compose file and the files that it refers to."""
 
     folder: Path
@@ -123,7 +123,7 @@ class _Scope(Struct, frozen=True, kw_only=True):
 def load(
     files: Sequence[Path],
     *,
-    read: Read = Path.read_bytes,
+    read: FileReader = Path.read_bytes,
     environment: Mapping[str, str] = {},
     env_files: Sequence[Path] | None = None,
     name: str | None = None,
@@ -177,16 +177,16 @@ def _load(
         for each in sorted(settings)
         if given.get(each, settings[each]) != settings[each]
     ]
-    document = loader.files(files, _Scope(folder=folder, variables=variables))
-    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or derive_name(folder)
-    _check_name(project_name)
+    document = loader.files(files, _FileScope(folder=folder, variables=variables))
+    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or derive_project_name(folder)
+    _validate_project_name(project_name)
     chosen = set(profiles) or set(filter(None, loader.read_profiles(variables).split(",")))
     chosen.update(document.get("services", {}).get(target, {}).get("profiles", ()))
-    services = _select_active(document.get("services", {}), chosen)
+    services = _select_services_by_profile(document.get("services", {}), chosen)
     for service_name, service in services.items():
         service = loader.apply_env_files(service, f"services.{service_name}", variables)
         service = loader.apply_label_files(service, f"services.{service_name}.label_file")
-        services[service_name] = loader.fill_build(service_name, service)
+        services[service_name] = loader.fill_build_secret_values(service_name, service)
     unset = [f"the variable {each} is not set: it is empty" for each in sorted(loader.unset)]
     return Project(
         name=project_name,
@@ -205,14 +205,14 @@ def _load(
     )
 
 
-def find_files_in(folder: Path) -> list[Path]:
+def find_compose_files(folder: Path) -> list[Path]:
     """Return the compose file in `folder` and its override file, or [] if there is no compose file."""
     main = next((folder / name for name in FILE_NAMES if (folder / name).exists()), None)
     return [] if main is None else [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
 
 
 def find_project_name(
-    files: Sequence[Path], *, read: Read, environment: Mapping[str, str], env_files: Sequence[Path] | None = None
+    files: Sequence[Path], *, read: FileReader, environment: Mapping[str, str], env_files: Sequence[Path] | None = None
 ) -> str:
     """Return the project name that `load` would choose, without requiring the services' variables to be set.
 
@@ -230,10 +230,10 @@ def find_project_name(
             raise ComposeError(f"{file}: {error}") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-    return _check_name(variables.get("COMPOSE_PROJECT_NAME") or name or derive_name(folder))
+    return _validate_project_name(variables.get("COMPOSE_PROJECT_NAME") or name or derive_project_name(folder))
 
 
-def _check_name(name: str) -> str:
+def _validate_project_name(name: str) -> str:
     if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", name):
         raise ComposeError(
             f"name: expected lowercase letters, digits, dashes and underscores, beginning with a letter or a digit, "
@@ -245,7 +245,7 @@ def _check_name(name: str) -> str:
 def read_project_variables(
     folder: Path,
     env_files: Sequence[Path] | None = None,
-    read: Read = Path.read_bytes,
+    read: FileReader = Path.read_bytes,
     environment: Mapping[str, str] = {},
     allowance: Allowance | None = None,
 ) -> dict[str, str]:
@@ -260,13 +260,11 @@ def read_project_variables(
             raise ComposeError(f"{file}: no such file") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-        variables |= _parse_variables(
-            data, file, {**variables, **environment}, allowance or Allowance(EXPANSION_CAUSES)
-        )
+        variables |= _parse_env_file(data, file, {**variables, **environment}, allowance or Allowance(EXPANSION_CAUSES))
     return variables
 
 
-def _parse_variables(
+def _parse_env_file(
     data: bytes, file: Path, variables: Mapping[str, str], allowance: Allowance, *, raw: bool = False
 ) -> dict[str, str]:
     try:
@@ -276,19 +274,19 @@ def _parse_variables(
         raise ComposeError(f"{file}: {error}") from None
 
 
-def derive_name(folder: Path) -> str:
+def derive_project_name(folder: Path) -> str:
     """Derive a project name from a folder's name by removing invalid characters."""
     return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
 
 
-def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
+def _select_services_by_profile(services: Mapping[str, Any], profiles: Collection[str]) -> dict[str, Any]:
     """Return the services that the chosen profiles enable. A service without profiles is always enabled."""
 
     def runs(service: Mapping[str, Any]) -> bool:
         own = service.get("profiles", ())
         return not own or "*" in profiles or not profiles.isdisjoint(own)  # type: ignore[attr-defined]
 
-    active = {name: _add_dependencies(service) for name, service in services.items() if runs(service)}
+    active = {name: _add_implied_dependencies(service) for name, service in services.items() if runs(service)}
     for name, service in active.items():
         needed = service.get("depends_on", {})
         for other, dependency in needed.items():
@@ -303,7 +301,7 @@ def _select_active(services: Mapping[str, Any], profiles: Collection[str]) -> di
     return active
 
 
-def _add_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
+def _add_implied_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
     """Return `service` with the dependencies implied by `links`, `volumes_from` and shared namespaces."""
     shared = [service.get(key, "") for key in ("network_mode", "ipc", "pid")]
     used = [
@@ -336,7 +334,7 @@ def _scope_included_settings(included: dict[str, Any]) -> dict[str, Any]:
     return included
 
 
-def _list_sources(document: Mapping[str, Any]) -> Iterator[str]:
+def _list_mount_sources(document: Mapping[str, Any]) -> Iterator[str]:
     """Yield the unresolved source of each mount in a valid document."""
     for service in (document.get("services") or {}).values():
         mounts = service.get("volumes") if isinstance(service, dict) else None
@@ -362,7 +360,7 @@ class _Loader:
     """Reads, interpolates and merges compose files into one document. Methods may raise ComposeError and TooLarge."""
 
     def __init__(
-        self, read: Read, dot_env: Path, stack_variables: Mapping[str, str], secret_values: Mapping[str, str]
+        self, read: FileReader, dot_env: Path, stack_variables: Mapping[str, str], secret_values: Mapping[str, str]
     ) -> None:
         self._secret_values = secret_values
         self._read, self._dot_env, self.stack_variables = read, os.path.normpath(dot_env), stack_variables
@@ -379,25 +377,25 @@ class _Loader:
         return self._read(file)
 
     def read_profiles(self, variables: Mapping[str, str]) -> str:
-        profiles = fill(variables.get("COMPOSE_PROFILES", ""), self._secret_values)
+        profiles = fill_in_secret_values(variables.get("COMPOSE_PROFILES", ""), self._secret_values)
         if has_reference(profiles):
             self.warnings.append("COMPOSE_PROFILES is secret, so it chooses no profile: set it with --no-secret")
         return profiles
 
-    def fill_build(self, name: str, service: dict[str, Any]) -> dict[str, Any]:
+    def fill_build_secret_values(self, name: str, service: dict[str, Any]) -> dict[str, Any]:
         """Substitute the known secret values into a built service's image name and pass-through build arguments."""
         if not (self._secret_values and service.get("build")):
             return service
         if arguments := service["build"].get("args"):
             part = {"services": {name: {"build": {"args": arguments}}}}
-            filled = fill_local_fields(part, self._secret_values, self.warnings)["services"][name]["build"]
+            filled = fill_load_time_fields(part, self._secret_values, self.warnings)["services"][name]["build"]
             service = {**service, "build": service["build"] | filled}
         if known := [each for each in list_variables(service.get("image", "")) if each in self._secret_values]:
             self.warnings += [f"services.{name}.image: {describe_exposure(each)}" for each in known]
-            service = {**service, "image": fill(service["image"], self._secret_values)}
+            service = {**service, "image": fill_in_secret_values(service["image"], self._secret_values)}
         return service
 
-    def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
+    def files(self, files: Sequence[Path], scope: _FileScope, *, depth: int = 0) -> dict[str, Any]:
         """Merge `files`, and everything that they include and extend, into one document."""
         if depth > _MAX_DEPTH:
             raise ComposeError(f"{files[0]}: includes itself")
@@ -407,7 +405,7 @@ class _Loader:
                 for included in document.pop("include", []):
                     result = merge(result, self._load_included(included, scope, depth))
                 services = document.get("services", {})
-                extended = {name: self._extend(name, services, file, scope, ()) for name in services}
+                extended = {name: self._resolve_extends(name, services, file, scope, ()) for name in services}
                 if extended:
                     document["services"] = extended
                 result = merge(result, document)
@@ -417,7 +415,7 @@ class _Loader:
                 service["build"] = {**service["build"], "context": resolve_path(".", scope.folder)}
         return result
 
-    def _load_documents(self, file: Path, scope: _Scope) -> Iterator[dict[str, Any]]:
+    def _load_documents(self, file: Path, scope: _FileScope) -> Iterator[dict[str, Any]]:
         try:
             data = self.read(file)
             self.loaded.add(file)
@@ -427,11 +425,13 @@ class _Loader:
                 if "version" in document:
                     del document["version"]  # obsolete, and without effect for years
                 given = self._interpolate_values(document, "", scope.variables)
-                given = fill_local_fields(given, self._secret_values, self.warnings)
+                given = fill_load_time_fields(given, self._secret_values, self.warnings)
                 self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_ports(given))
                 yield canonicalise(given, scope.folder)
                 self.beside |= {
-                    Path(resolve_path(path, scope.folder)) for path in _list_sources(given) if path.startswith("..")
+                    Path(resolve_path(path, scope.folder))
+                    for path in _list_mount_sources(given)
+                    if path.startswith("..")
                 }
         except (ComposeError, TooLarge) as error:
             raise ComposeError(f"{file}: {error}") from None
@@ -462,7 +462,7 @@ class _Loader:
                 return Override(self._interpolate_values(value.value, place, variables))
         return value
 
-    def _load_included(self, included: Mapping[str, Any], scope: _Scope, depth: int) -> dict[str, Any]:
+    def _load_included(self, included: Mapping[str, Any], scope: _FileScope, depth: int) -> dict[str, Any]:
         files = [Path(resolve_path(path, scope.folder)) for path in included["path"]]
         own = included.get("project_directory")
         folder = files[0].parent if own is None else Path(resolve_path(own, scope.folder))
@@ -476,10 +476,12 @@ class _Loader:
             **read_project_variables(folder, env_files, self.read, scope.variables, self.allowance),
             **scope.variables,
         }
-        return _scope_included_settings(self.files(files, _Scope(folder=folder, variables=variables), depth=depth + 1))
+        return _scope_included_settings(
+            self.files(files, _FileScope(folder=folder, variables=variables), depth=depth + 1)
+        )
 
-    def _extend(
-        self, name: str, services: Mapping[str, Any], file: Path, scope: _Scope, chain: tuple[tuple[Path, str], ...]
+    def _resolve_extends(
+        self, name: str, services: Mapping[str, Any], file: Path, scope: _FileScope, chain: tuple[tuple[Path, str], ...]
     ) -> Any:
         """Return the service `name` of `file`, merged with the service that it extends."""
         service = services[name]
@@ -494,17 +496,17 @@ class _Loader:
         base_name = extends.get("service", name)
         if "file" in extends:
             other = Path(resolve_path(extends["file"], scope.folder))
-            inner = _Scope(folder=other.parent, variables=scope.variables)
+            inner = _FileScope(folder=other.parent, variables=scope.variables)
             others = self._load_services_to_extend(other, inner)
         else:
             other, inner, others = file, scope, services
         if base_name not in others:
             raise ComposeError(f"{file}: services.{name}.extends: {other} has no service {base_name!r}")
-        base = drop_merge_markers(self._extend(base_name, others, other, inner, chain))
+        base = drop_merge_markers(self._resolve_extends(base_name, others, other, inner, chain))
         self.allowance.spend_tree(base)
         return merge(base, {key: value for key, value in service.items() if key != "extends"})
 
-    def _load_services_to_extend(self, file: Path, scope: _Scope) -> Mapping[str, Any]:
+    def _load_services_to_extend(self, file: Path, scope: _FileScope) -> Mapping[str, Any]:
         """Return the services of `file`, which is cached for all services that extend one of them."""
         variables, services = self._extended_files.get(file, (None, {}))
         if variables is not scope.variables:
@@ -533,7 +535,7 @@ class _Loader:
                 data = b""
             except OSError as error:
                 raise ComposeError(f"{place}.env_file: {path}: {error.strerror}") from None
-            environment |= _parse_variables(data, path, variables, self.allowance, raw=file.get("format") == "raw")
+            environment |= _parse_env_file(data, path, variables, self.allowance, raw=file.get("format") == "raw")
             environment |= settings
         for name, value in service.get("environment", {}).items():
             environment[name] = variables.get(name) if value is None else value
@@ -552,7 +554,7 @@ class _Loader:
         labels: dict[str, str] = {}
         for path in map(Path, files):
             try:
-                labels |= _parse_variables(self.read(path), path, labels, self.allowance)
+                labels |= _parse_env_file(self.read(path), path, labels, self.allowance)
             except OSError as error:
                 raise ComposeError(f"{place}: {path}: {error.strerror}") from None
         result = {key: value for key, value in service.items() if key != "label_file"}

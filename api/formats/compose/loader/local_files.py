@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.inherited_volumes import inherit_volumes
-from api.formats.compose.loader.loading import EXPANSION_CAUSES, Folder, Project
+from api.formats.compose.loader.loading import EXPANSION_CAUSES, Project, VolumeFolder
 from api.formats.compose.loader.mount_layout import VALUES_PER_FILE, MountLayout, VolumeLocation, is_local
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.mounts import normalize_path
@@ -92,7 +92,7 @@ class _FileEmbedder:
         self._open_secret = open_secret
         self._configs: dict[str, Any] = {}
         self._paths: dict[str, Path] = {}
-        self._folders: dict[str, Folder] = {}
+        self._folders: dict[str, VolumeFolder] = {}
         self._embedded: set[Path] = set()
         self._warnings: list[str] = []
 
@@ -100,10 +100,11 @@ class _FileEmbedder:
         document = self._project.document
         for kind in ("secrets", "configs"):
             contents = {
-                name: self._embed_content(f"{kind}.{name}", item) for name, item in document.get(kind, {}).items()
+                name: self._embed_secret_or_config(f"{kind}.{name}", item)
+                for name, item in document.get(kind, {}).items()
             }
             document = {**document, kind: contents}
-        services = {name: self._embed_service(name, service) for name, service in document["services"].items()}
+        services = {name: self._embed_service_mounts(name, service) for name, service in document["services"].items()}
         return replace(
             self._project,
             document={
@@ -117,12 +118,12 @@ class _FileEmbedder:
             embedded=frozenset(self._embedded),
         )
 
-    def _embed_content(self, place: str, item: Mapping[str, Any]) -> dict[str, Any]:
+    def _embed_secret_or_config(self, place: str, item: Mapping[str, Any]) -> dict[str, Any]:
         rest = {key: value for key, value in item.items() if key not in ("file", "environment")}
         if "file" in item:
             if place.startswith("configs."):
                 self._embedded.add(Path(item["file"]))
-            return {**rest, **self._embed(place, Path(item["file"]))}
+            return {**rest, **self._read_file_content(place, Path(item["file"]))}
         if "environment" in item:
             value = self._project.variables.get(item["environment"])
             if value is None:
@@ -130,9 +131,9 @@ class _FileEmbedder:
             return {**rest, "content": value}
         return rest
 
-    def _embed_service(self, name: str, service: Mapping[str, Any]) -> dict[str, Any]:
+    def _embed_service_mounts(self, name: str, service: Mapping[str, Any]) -> dict[str, Any]:
         given = service.get("volumes", ())
-        mounts, directories, configs = [], [], list(map(self._add_mode, service.get("configs", ())))
+        mounts, directories, configs = [], [], list(map(self._add_executable_mode, service.get("configs", ())))
         targets = {normalize_path(mount["target"]) for mount in given}
         targets |= {normalize_path(text.partition(":")[0]) for text in service.get("tmpfs", ())}
         targets |= {
@@ -150,7 +151,7 @@ class _FileEmbedder:
                     f"{place}.bind.create_host_path: ignored: the missing path becomes an empty folder"
                 )
             self._warn_about_nested_volumes(source, normalize_path(mount["target"]), sources)
-            if (found := self._layout.find_place(source)) is not None:
+            if (found := self._layout.find_volume_location(source)) is not None:
                 mounts.append(self._add_volume(found, source, mount))
             elif source.is_file():
                 is_writable = not mount.get("read_only")
@@ -158,7 +159,7 @@ class _FileEmbedder:
                 writable += [self._format_path(source)] if is_writable else []
             else:
                 target = normalize_path(mount["target"])
-                files, empty = self._split_folder(source, target, targets)
+                files, empty = self._list_files_and_empty_entries(source, target, targets)
                 configs += [self._add_config(place, source / file, f"{target}/{file}", service) for file in files]
                 directories.append({"mount_path": target, **({"empty": empty} if empty else {})})
         if writable:
@@ -170,13 +171,15 @@ class _FileEmbedder:
         changed = {"volumes": mounts, "configs": configs, "x-directories": directories}
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
 
-    def _split_folder(self, folder: Path, target: str, targets: set[str]) -> tuple[list[str], list[str]]:
+    def _list_files_and_empty_entries(
+        self, folder: Path, target: str, targets: set[str]
+    ) -> tuple[list[str], list[str]]:
         """Split a folder into the files that become configs, and the files and directories to create empty.
 
         Both lists hold relative paths. Entries hidden by the service's other mounts, whose paths are `targets`, are
         omitted.
         """
-        contents = self._layout.list_contents(folder) or []
+        contents = self._layout.list_embeddable_contents(folder) or []
         parents = {path.parent for path in contents}
         files: list[str] = []
         empty: list[str] = []
@@ -198,7 +201,7 @@ class _FileEmbedder:
                 empty.append(f"{name}/")
         return files, empty
 
-    def _add_mode(self, mount: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _add_executable_mode(self, mount: Mapping[str, Any]) -> Mapping[str, Any]:
         """Make a config mount executable if its source file is executable and the mount sets no mode."""
         file = self._project.document.get("configs", {}).get(mount["source"], {}).get("file")
         if file is None or "mode" in mount or not int(self._get_access(Path(file)).mode, 8) & 0o100:
@@ -212,7 +215,7 @@ class _FileEmbedder:
         self._embedded.add(file)
         self._allowance.spend(size=len(target), values=VALUES_PER_FILE)
         if name not in self._configs:
-            self._configs[name] = self._embed(place, file)
+            self._configs[name] = self._read_file_content(place, file)
         access = self._get_access(file)
         mount: dict[str, Any] = {"source": name, "target": target, "mode": access.mode}
         mode = int(access.mode, 8)
@@ -229,8 +232,8 @@ class _FileEmbedder:
             )
         return {**mount, "x-writable": True} if writable else mount
 
-    def _embed(self, place: str, file: Path) -> dict[str, str]:
-        data = read_limited(place, file)
+    def _read_file_content(self, place: str, file: Path) -> dict[str, str]:
+        data = read_size_limited_file(place, file)
         if place.startswith("secrets."):
             data = self._open_secret(file, data)
         self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
@@ -240,7 +243,7 @@ class _FileEmbedder:
         is_alone = place.volume != self._layout.make_name("volumes", place.root, ".ro" * place.on_all_nodes)
         self._reserve_name(place.volume, source if is_alone else place.root)
         read_only = bool(mount.get("read_only"))
-        known = self._folders.get(place.volume, Folder(place.root, frozenset(), True, place.on_all_nodes))
+        known = self._folders.get(place.volume, VolumeFolder(place.root, frozenset(), True, place.on_all_nodes))
         self._folders[place.volume] = replace(
             known, parts=known.parts | {place.sub_path}, read_only=known.read_only and read_only
         )
@@ -257,9 +260,9 @@ class _FileEmbedder:
 
         `sources` maps the targets of the service's mounts to their sources.
         """
-        around = self._layout.find_place(outer)
-        for path in self._layout.list_inner(outer):
-            place = self._layout.find_place(path)
+        around = self._layout.find_volume_location(outer)
+        for path in self._layout.list_nested_sources(outer):
+            place = self._layout.find_volume_location(path)
             is_written = path in self._layout.written or outer in self._layout.written
             if place is None or not is_written or (around is not None and around.volume == place.volume):
                 continue
@@ -283,7 +286,7 @@ class _FileEmbedder:
         return relative if relative.split("/")[0] in (".", "..") else f"./{relative}"
 
 
-def read_limited(place: str, file: Path) -> bytes:
+def read_size_limited_file(place: str, file: Path) -> bytes:
     """Read a secret's or config's file. Raises ComposeError if it is unreadable or too large."""
     try:
         with file.open("rb") as opened:

@@ -13,7 +13,7 @@ from api.formats.compose.loader.documents import Override, Reset
 
 _REPLACED_LISTS = frozenset({"command", "entrypoint", "test"})
 """Keys whose lists are replaced as a whole instead of being merged."""
-_IDENTITY: Mapping[str, Callable[[Any], object]] = {
+_LIST_MERGE_KEYS: Mapping[str, Callable[[Any], object]] = {
     "ports": lambda port: tuple(port.get(name) for name in ("host_ip", "target", "published", "protocol", "short")),
     "volumes": lambda mount: mount.get("target"),
     "devices": lambda device: device.get("target") if isinstance(device, dict) else repr(device),
@@ -41,7 +41,7 @@ def merge(below: Any, above: Any, name: str = "") -> Any:
                 result[key] = drop_merge_markers(value)
         return result
     if isinstance(below, list) and isinstance(above, list) and name not in _REPLACED_LISTS:
-        identity = _IDENTITY.get(name, repr)
+        identity = _LIST_MERGE_KEYS.get(name, repr)
         return list({identity(item): item for item in (*below, *above)}.values())
     return drop_merge_markers(above)
 

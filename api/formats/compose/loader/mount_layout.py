@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.loading import Project
 from consensus.model.expansion import Allowance
-from consensus.model.namespace import name_from
+from consensus.model.namespace import make_valid_name
 from consensus.model.versions import MAX_BYTES
 from runtime.folders import read_entries, walk_folder
 
@@ -99,29 +99,31 @@ class MountLayout:
         """
         parts = Path(os.path.relpath(path, self._folder)).parts
         text = (".".join(part for part in parts if part != "..") or "folder") + suffix
-        return name_from(f"./{text}") if name_from(text) in self._declared[kind] else name_from(text)
+        return make_valid_name(f"./{text}") if make_valid_name(text) in self._declared[kind] else make_valid_name(text)
 
-    def find_place(self, path: Path) -> VolumeLocation | None:
+    def find_volume_location(self, path: Path) -> VolumeLocation | None:
         """Return the volume location of a mounted path, or None if the path becomes configs."""
         if path not in self._places:
-            own = self._place_file(path) if path.is_file() else self._place_folder(path)
-            found = self._find_existing_volume(path) or (own if path in self._shared else self._choose_place(path))
+            own = self._make_file_location(path) if path.is_file() else self._make_folder_location(path)
+            found = self._find_existing_volume(path) or (
+                own if path in self._shared else self._choose_volume_location(path)
+            )
             self._places[path] = found or (own if self._adopts and path in self.written else None)
         return self._places[path]
 
-    def list_inner(self, outer: Path) -> list[Path]:
+    def list_nested_sources(self, outer: Path) -> list[Path]:
         """Return the mounted paths below `outer`."""
         inner = self._inner.get(outer, [])
         self._allowance.spend(values=len(inner))
         return inner
 
-    def _place_folder(self, path: Path) -> VolumeLocation:
+    def _make_folder_location(self, path: Path) -> VolumeLocation:
         return VolumeLocation(self.make_name("volumes", path), path)
 
-    def _place_file(self, path: Path) -> VolumeLocation:
+    def _make_file_location(self, path: Path) -> VolumeLocation:
         return VolumeLocation(self.make_name("volumes", path, ".file"), path.parent, path.name)
 
-    def _place_on_all_nodes(self, path: Path) -> VolumeLocation:
+    def _make_all_nodes_location(self, path: Path) -> VolumeLocation:
         """Return the location of a read-only path in a volume that every node can mount.
 
         Its name differs from that of the local volume, which the path will need as soon as a service writes to it.
@@ -138,51 +140,55 @@ class MountLayout:
         For a path that nothing writes, a matching name is not enough: the volume must have begun as a copy of project
         files.
         """
-        places = [self._place_folder(path)] * (not path.is_file()) + [self._place_file(path)] * (not path.is_dir())
+        places = [self._make_folder_location(path)] * (not path.is_file()) + [self._make_file_location(path)] * (
+            not path.is_dir()
+        )
         for place in places:
             if place.volume in self._volumes and (self._volumes[place.volume] or path in self.written):
                 return place
         return None
 
-    def _choose_place(self, path: Path) -> VolumeLocation | None:
-        fits = path.stat().st_size <= MAX_BYTES if path.is_file() else self.list_contents(path) is not None
+    def _choose_volume_location(self, path: Path) -> VolumeLocation | None:
+        fits = path.stat().st_size <= MAX_BYTES if path.is_file() else self.list_embeddable_contents(path) is not None
         is_data = path in self._data or path in self._around_data
         is_near_data = is_data or not self._data.isdisjoint(path.parents)
         if not is_near_data and path not in self.written:
-            place = self._place_on_all_nodes(path)
+            place = self._make_all_nodes_location(path)
             if place.volume in self._volumes or (self._copies and not fits and _has_files(path)):
                 return place
         if not self._copies and (fits or path.is_file()):
             return None
         if is_near_data:
             for outer in path.parents:
-                if (around := self._find_outer(path, outer)) is not None:
+                if (around := self._find_enclosing_location(path, outer)) is not None:
                     return replace(around, sub_path=path.relative_to(around.root).as_posix())
         if fits and not is_data:
             return None
-        return self._place_file(path) if path.is_file() else self._place_folder(path)
+        return self._make_file_location(path) if path.is_file() else self._make_folder_location(path)
 
-    def _find_outer(self, path: Path, outer: Path) -> VolumeLocation | None:
+    def _find_enclosing_location(self, path: Path, outer: Path) -> VolumeLocation | None:
         if outer in self.sources:
-            place = self.find_place(outer)
+            place = self.find_volume_location(outer)
         elif path in self._data and outer.is_relative_to(self._folder):
             # Keep the data in place even if the service that mounted `outer` was removed, or is in another profile.
-            place = self._place_folder(outer) if self.make_name("volumes", outer) in self._volumes else None
+            place = self._make_folder_location(outer) if self.make_name("volumes", outer) in self._volumes else None
         else:
             return None
         # If the path goes through a symbolic link, its files are not inside `outer`.
         return place if place is not None and path.resolve() == outer.resolve() / path.relative_to(outer) else None
 
-    def list_contents(self, folder: Path) -> list[Path] | None:
+    def list_embeddable_contents(self, folder: Path) -> list[Path] | None:
         """List a folder's entries if the folder can be turned into configs.
 
         Return None if it is writable, large, empty or missing.
         """
         if folder not in self._listings:
-            self._listings[folder] = None if folder in self.written or not folder.is_dir() else self._list(folder)
+            self._listings[folder] = (
+                None if folder in self.written or not folder.is_dir() else self._walk_within_limits(folder)
+            )
         return self._listings[folder]
 
-    def _list(self, folder: Path) -> list[Path] | None:
+    def _walk_within_limits(self, folder: Path) -> list[Path] | None:
         found = list(islice(walk_folder(folder), _MAX_ENTRIES + 1))
         self._allowance.spend(values=min(len(found), _MAX_FILES) * VALUES_PER_FILE)
         sizes = [status.st_size for _, status in read_entries(filter(Path.is_file, found), Path.stat)]

@@ -7,7 +7,7 @@ from typing import Any
 
 from api.formats.compose.loader.errors import ComposeError
 
-_FORM = re.compile(
+_SHORT_SYNTAX = re.compile(
     r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[^:\[\]]*):)?(?P<published>[0-9]{1,20}(?:-[0-9]{1,20})?|):)?"
     r"(?P<target>[0-9]{1,20}(?:-[0-9]{1,20})?)"
     r"(?:/(?P<protocol>\w+))?"
@@ -19,7 +19,7 @@ def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
 
     `published` is omitted if the container engine chooses the host port.
     """
-    match = _FORM.fullmatch(short.strip())
+    match = _SHORT_SYNTAX.fullmatch(short.strip())
     if match is None:
         raise ComposeError(f"{place}: expected [[IP:]PUBLISHED:]TARGET[/PROTOCOL], got {short!r}")
     targets = _parse_range(match["target"], place)
@@ -40,7 +40,7 @@ def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
 
 def count_ports(short: str) -> int:
     """Return the maximum number of ports that `expand_ports` produces for `short`, or 0 if it is invalid."""
-    match = _FORM.fullmatch(short.strip())
+    match = _SHORT_SYNTAX.fullmatch(short.strip())
     try:
         return 0 if match is None else len(_parse_range(match["target"], ""))
     except ComposeError:

@@ -15,9 +15,9 @@ from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.scalars import parse_command
 from consensus.model.secret_references import (
     REFERENCE,
-    describe_build_argument,
+    describe_build_arg_leak,
     describe_exposure,
-    fill,
+    fill_in_secret_values,
     list_variables,
 )
 
@@ -55,30 +55,30 @@ def map_references(value: Any, change: Callable[[FieldPath, str], str], path: Fi
     return value
 
 
-def fill_local_fields(document: Any, values: Mapping[str, str], warnings: list[str]) -> Any:
+def fill_load_time_fields(document: Any, values: Mapping[str, str], warnings: list[str]) -> Any:
     """Substitute secret `values` into the fields of an interpolated file that the loader or a build interprets.
 
     Only a deploy from git has these values. Raises ComposeError if a field needs a value immediately but has none.
     """
 
     def change(path: FieldPath, text: str) -> str:
-        filled, place = fill(text, values), format_path(path)
-        if _needs_value(path, text):
+        filled, place = fill_in_secret_values(text, values), format_path(path)
+        if _needs_value_at_load(path, text):
             if missing := list_variables(filled):
                 raise ComposeError(
                     f"{place}: the variable {missing[0]} is secret, but this field is needed to read the project: set"
                     " it with --no-secret"
                 )
-        elif not _prefers_value(path, text, filled):
+        elif not _should_substitute_at_load(path, text, filled):
             return text
-        describe = describe_build_argument if path[2:4] == ("build", "args") else describe_exposure
+        describe = describe_build_arg_leak if path[2:4] == ("build", "args") else describe_exposure
         warnings.extend(f"{place}: {describe(name)}" for name in list_variables(text) if name in values)
         return filled
 
     return map_references(document, change)
 
 
-def _needs_value(path: FieldPath, text: str) -> bool:
+def _needs_value_at_load(path: FieldPath, text: str) -> bool:
     match path:
         case ("include", *_) | ("secrets" | "configs", _, "file" | "environment"):
             return True
@@ -105,7 +105,7 @@ def _needs_value(path: FieldPath, text: str) -> bool:
     return False
 
 
-def _prefers_value(path: FieldPath, text: str, filled: str) -> bool:
+def _should_substitute_at_load(path: FieldPath, text: str, filled: str) -> bool:
     """Return whether to substitute a secret value while loading, because doing so later would differ."""
     match path:
         case ("services", _, "build", *_):
@@ -114,11 +114,11 @@ def _prefers_value(path: FieldPath, text: str, filled: str) -> bool:
         case ("services", _, "volumes", int()) | ("services", _, "volumes", _, "source"):
             return filled.startswith((".", "~")) and not text.startswith((".", "~"))
         case ("services", _, "command" | "entrypoint") | ("services", _, "post_start" | "pre_stop", _, "command"):
-            return _splits_differently(text, filled)
+            return _changes_word_count(text, filled)
     return False
 
 
-def _splits_differently(text: str, filled: str) -> bool:
+def _changes_word_count(text: str, filled: str) -> bool:
     """Return whether substituting a value changes a command line's word count, which a reference never does."""
     try:
         return len(parse_command(text, "") or ()) != len(parse_command(filled, "") or ())

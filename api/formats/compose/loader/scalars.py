@@ -22,7 +22,7 @@ _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*([kmgtp]?)(?:i?b)?", re.IGNORECASE | re.A
 
 def parse_text(value: Any, place: str) -> str:
     if not isinstance(value, str):
-        raise ComposeError(f"{place}: expected a text, got {_describe_kind(value)}")
+        raise ComposeError(f"{place}: expected a text, got {_describe_value_type(value)}")
     return value
 
 
@@ -30,7 +30,7 @@ def parse_optional_text(value: Any, place: str) -> str | None:
     return None if value is None else parse_text(value, place)
 
 
-def parse_flag(value: Any, place: str) -> bool:
+def parse_boolean(value: Any, place: str) -> bool:
     given = parse_text(value, place).lower()
     if given in FLAGS:
         return FLAGS[given]
@@ -68,24 +68,24 @@ def parse_mapping(value: Any, place: str) -> dict[str, Any]:
     if value is None:
         return {}
     if not isinstance(value, dict):
-        raise ComposeError(f"{place}: expected a mapping, got {_describe_kind(value)}")
+        raise ComposeError(f"{place}: expected a mapping, got {_describe_value_type(value)}")
     return value
 
 
-def parse_items(value: Any, place: str) -> list[Any]:
+def parse_list(value: Any, place: str) -> list[Any]:
     if value is None:
         return []
     if not isinstance(value, list):
-        raise ComposeError(f"{place}: expected a list, got {_describe_kind(value)}")
+        raise ComposeError(f"{place}: expected a list, got {_describe_value_type(value)}")
     return value
 
 
-def parse_texts(value: Any, place: str) -> list[str]:
-    return [parse_text(item, f"{place}[{i}]") for i, item in enumerate(parse_items(value, place))]
+def parse_string_list(value: Any, place: str) -> list[str]:
+    return [parse_text(item, f"{place}[{i}]") for i, item in enumerate(parse_list(value, place))]
 
 
-def parse_one_or_more(value: Any, place: str) -> list[str]:
-    return [value] if isinstance(value, str) else parse_texts(value, place)
+def parse_string_or_list(value: Any, place: str) -> list[str]:
+    return [value] if isinstance(value, str) else parse_string_list(value, place)
 
 
 def parse_pairs(value: Any, place: str) -> dict[str, Any]:
@@ -94,7 +94,7 @@ def parse_pairs(value: Any, place: str) -> dict[str, Any]:
     A name without a value maps to None. A `!reset` marker is preserved.
     """
     if isinstance(value, list):
-        split = [item.partition("=") for item in parse_texts(value, place)]
+        split = [item.partition("=") for item in parse_string_list(value, place)]
         return {name: given if equals else None for name, equals, given in split}
     return {
         name: item if isinstance(item, Reset) else parse_optional_text(item, f"{place}.{name}")
@@ -113,7 +113,7 @@ def parse_command(value: Any, place: str) -> list[str] | None:
     Unlike in a shell, a backslash in double quotes escapes every character. ``\\n`` is a new line, and ``\\t`` a tab.
     """
     if not isinstance(value, str):
-        return None if value is None else parse_texts(value, place)
+        return None if value is None else parse_string_list(value, place)
     words = _WORD.findall(value)
     if _WORD.sub("", value).strip():
         raise ComposeError(f"{place}: expected a closing quotation mark in {value!r}")
@@ -128,7 +128,7 @@ def _unquote(part: re.Match[str]) -> str:
     )
 
 
-def _describe_kind(value: Any) -> str:
+def _describe_value_type(value: Any) -> str:
     if isinstance(value, dict):
         return "a mapping"
     return "a list" if isinstance(value, list) else "nothing" if value is None else repr(value)

@@ -16,7 +16,7 @@ from api.formats.compose.loader.local_files import read_access
 from api.formats.text_files import decode_file
 from consensus.model.versions import encode_as_text
 
-_NAMES = re.compile(
+_VARIABLE_NAMES = re.compile(
     r"\$\{?([A-Za-z_]\w*)|(?:^|[\[{,])\s*(?:-\s+)?[\"']?([A-Za-z_]\w*)[\"']?\s*:?\s*(?=$|[\]},])", re.MULTILINE
 )
 """Matches variable names in a compose file: ``${NAME}``, and pass-through items such as ``- NAME``."""
@@ -57,7 +57,7 @@ def collect_sources(
     mounts = [mount for service in project.document["services"].values() for mount in service.get("configs", ())]
     has_owners = any("uid" in mount or "gid" in mount for mount in mounts)
     beside = {
-        path.relative_to(folder).as_posix(): _describe_file(path, data, with_owner=has_owners)
+        path.relative_to(folder).as_posix(): _make_local_file_fields(path, data, with_owner=has_owners)
         for path, data in sorted(contents.items())
         if path.is_relative_to(folder) and path not in (first, folder / ".env")
     }
@@ -97,10 +97,10 @@ def _make_absolute(path: Path) -> Path:
 
 def find_variable_names(text: str) -> Iterator[str]:
     """Yield the names of the variables that a file may use."""
-    return (found[1] or found[2] for found in _NAMES.finditer(text))
+    return (found[1] or found[2] for found in _VARIABLE_NAMES.finditer(text))
 
 
-def _describe_file(path: Path, data: bytes, *, with_owner: bool) -> dict[str, Any]:
+def _make_local_file_fields(path: Path, data: bytes, *, with_owner: bool) -> dict[str, Any]:
     """Return the non-default fields of a LocalFile. The owner alone counts as non-default only if `with_owner`."""
     content, encoding = encode_as_text(data)
     file: dict[str, Any] = {"content": content}

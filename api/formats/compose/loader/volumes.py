@@ -16,14 +16,14 @@ _PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
 
 def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
     """Expand a mount to the long syntax, resolving a relative source against `folder`. Raises ComposeError."""
-    parts = _split_parts(short)
+    parts = _split_mount_spec(short)
     if not 1 <= len(parts) <= 3 or not all(parts):
         raise ComposeError(f"{place}: expected [SOURCE:]TARGET[:MODE], got {short!r}")
     if len(parts) == 1:
         return {"type": "volume", "target": _clean(parts[0]), "volume": {}}
     source, target, *modes = parts
     mount: dict[str, Any] = {"type": "volume", "source": source, "target": _clean(target)}
-    if is_path(source):
+    if is_host_path(source):
         mount |= {"type": "bind", "source": resolve_path(source, folder)}
     options: dict[str, dict[str, Any]] = {mount["type"]: {}}
     for mode in modes[0].split(",") if modes else ():
@@ -40,7 +40,7 @@ def expand_volume(short: str, place: str, folder: Path) -> dict[str, Any]:
     return {**mount, **options}
 
 
-def is_path(source: str) -> bool:
+def is_host_path(source: str) -> bool:
     """Return whether a mount's source is a host path rather than a volume name."""
     return source.startswith((".", "/", "~", "\\")) or _DRIVE.match(source) is not None
 
@@ -59,7 +59,7 @@ def _clean(target: str) -> str:
     return posixpath.normpath(target)
 
 
-def _split_parts(short: str) -> list[str]:
+def _split_mount_spec(short: str) -> list[str]:
     """Split `short` at its colons, but not after the letter of a Windows drive."""
     if _DRIVE.match(short):
         first, *rest = short[2:].split(":")

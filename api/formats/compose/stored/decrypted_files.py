@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.decrypted import NAME_PREFIX, DecryptedValue, name_variables
+from api.deploy_engine.decrypted import NAME_PREFIX, DecryptedValue, assign_variable_names
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.stored_files import StoredFiles, load_decrypted
+from api.formats.compose.stored.stored_files import StoredFiles, load_decrypted_values
 from consensus.authorization.access import VIEW_ENV
 from consensus.log.features import DECRYPTED_VALUES
 from consensus.model.secret_references import PREFIX
@@ -27,17 +27,17 @@ _ASSIGNMENT = re.compile(
 """Matches a variable assignment in an env file. A quoted value may span lines."""
 
 
-async def separate_decrypted(
+async def extract_decrypted_values(
     call: Call, stack: str, compose: Mapping[str, Any], source: ComposeFiles | None, given: Sequence[DecryptedValue]
 ) -> tuple[dict[str, str], ComposeFiles | None]:
     """Return a deploy's decrypted variables, and the files to store, with references in place of those values.
 
     Raises ApiError.
     """
-    variables = name_variables(given)
+    variables = assign_variable_names(given)
     if not variables and f"$({PREFIX}{NAME_PREFIX}".encode() in msgspec.json.encode([compose, source]):
         call.identity.authorise_in(VIEW_ENV, stack)
-        variables = await load_decrypted(call, stack)
+        variables = await load_decrypted_values(call, stack)
     if source is None or not variables or call.state.feature_level < DECRYPTED_VALUES:
         return variables, source
     return variables, StoredFiles(**asdict(_insert_references(source, given, variables)), decrypted=variables)

@@ -17,20 +17,20 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.decrypted import NAME_PREFIX
 from api.deploy_engine.render.settings import without_variables
 from api.deploy_engine.render.stack import load_source
-from api.deploy_engine.settings_store import load_deployed, load_settings, load_version
+from api.deploy_engine.settings_store import load_own_settings, load_settings, load_settings_version
 from api.deploy_engine.substitutions import is_variable_mount, list_used_references
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_stack import StoredStack
 from api.formats.compose.stored.stored_variables import load_variables
-from api.specs.image_pins import Pins
+from api.specs.image_pins import ResolvedDigests
 from api.views.stack import find_files_secret
-from consensus.apply.manual_changes import follow_newest, list_changed_fields, normalize
-from consensus.apply.stack_objects import capture
+from consensus.apply.manual_changes import list_changed_fields, strip_cluster_filled_fields, unpin_versions
+from consensus.apply.stack_objects import capture_stack_members
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.image_pin import digests_by_image
@@ -50,33 +50,37 @@ W = TypeVar("W", AppSpec, JobSpec)
 _SEARCHED_FIELDS = EXPANDED_FIELDS | {"sidecars", "init_containers"}
 
 
-async def import_stack(call: Call, stack: str) -> Rendering:
+async def import_legacy_rendering(call: Call, stack: str) -> Rendering:
     """Reconstruct the rendering of the running stack. Raises ApiError.
 
     A running value counts as a manual change only if no deploy since the last successful one explains it.
     """
     state = call.state
-    live, rows = capture(state, stack, ReplacedObjects()), _list_effective_deploys(state, stack)
+    live, rows = capture_stack_members(state, stack, ReplacedObjects()), _list_effective_deploys(state, stack)
     current, start = find_current_deploy(state, stack), _find_last_file_deploy(rows)
     if rows:
         objects, origin, unsized = rows[start].objects, rows[start].source, rows[start].unsized
     else:
         objects, origin = (live, DeploySource()) if current is None else (current.objects, current.source)
         unsized = tuple(objects.apps)
-    source = await import_source(call, stack, replace(objects, files_version=0), origin, unsized)
+    source = await import_legacy_source(call, stack, replace(objects, files_version=0), origin, unsized)
     stored = StoredStack(call, stack, source)
     newest = rows[-1].objects.settings_version if rows else objects.settings_version
-    rendered = await stored.describe(load_version(call, stack, newest) or load_deployed(call, stack))
-    unproven = [each.objects for each in rows[:start] if not each.source.settings] if _has_failed(rows, start) else []
+    rendered = await stored.describe(load_settings_version(call, stack, newest) or load_own_settings(call, stack))
+    unproven = (
+        [each.objects for each in rows[:start] if not each.source.settings]
+        if _is_unsuccessful_deploy(rows, start)
+        else []
+    )
     deployed = (objects, *unproven, *([current.objects] if unproven and current else []))
-    earlier, specs, running = list(map(_map_specs, deployed)), rendered.objects.specs, _map_specs(live)
+    earlier, specs, running = list(map(_map_specs_by_name, deployed)), rendered.objects.specs, _map_specs_by_name(live)
     if any(
         list_changed_fields(spec, running[name])
         for name, spec in specs.items()
         if type(running.get(name)) is type(spec)
     ):
         for version in {each.objects.settings_version for each in rows[start:]} - {newest}:
-            if (settings := load_version(call, stack, version)) is not None:
+            if (settings := load_settings_version(call, stack, version)) is not None:
                 earlier.append((await stored.describe(settings)).objects.specs)
     databases = rendered.settings.databases
     applied: dict[str, Any] = {}
@@ -85,7 +89,9 @@ async def import_stack(call: Call, stack: str) -> Rendering:
             # The cluster chooses the networks of an added database.
             spec = replace(spec, networks=own.networks, image=own.image) if name in databases else spec
             specs[name] = spec
-            spec = _infer_applied(spec, own, [each[name] for each in earlier if type(each.get(name)) is type(spec)])
+            spec = _infer_applied_spec(
+                spec, own, [each[name] for each in earlier if type(each.get(name)) is type(spec)]
+            )
         applied[name] = spec
     failed = {each.name for each in rows[-1].failures} if rows else set()
     differing = {name: list_changed_fields(applied[name], spec) for name, spec in specs.items()}
@@ -103,7 +109,7 @@ async def import_stack(call: Call, stack: str) -> Rendering:
     )
 
 
-def _map_specs(objects: ReplacedObjects) -> dict[str, Any]:
+def _map_specs_by_name(objects: ReplacedObjects) -> dict[str, Any]:
     return {name: spec for name, spec in {**objects.apps, **objects.jobs}.items() if spec is not None}
 
 
@@ -154,54 +160,58 @@ def _images_differ(one: StackDeploy, other: StackDeploy) -> bool:
     return any(after.get(name, image) != image for name, image in before.items())
 
 
-def _has_failed(rows: list[StackDeploy], index: int) -> bool:
+def _is_unsuccessful_deploy(rows: list[StackDeploy], index: int) -> bool:
     return bool(rows) and rows[index].status is not StackDeployStatus.SUCCEEDED
 
 
-def _infer_applied(rendered: W, live: Any, earlier: Collection[W]) -> W:
+def _infer_applied_spec(rendered: W, live: Any, earlier: Collection[W]) -> W:
     """Infer the spec that deploys applied: `live` without its manual changes.
 
     A value counts as manual if neither `rendered` nor any of the `earlier` specs has it.
     """
-    present = normalize(live)
-    manual = set(list_differences(normalize(rendered), present))
+    present = strip_cluster_filled_fields(live)
+    manual = set(list_differences(strip_cluster_filled_fields(rendered), present))
     for spec in earlier:
-        manual.intersection_update(list_differences(normalize(spec), present))
-    applied: W = apply_changes(present, present, normalize(rendered), lambda path, _: path in manual)
+        manual.intersection_update(list_differences(strip_cluster_filled_fields(spec), present))
+    applied: W = apply_changes(present, present, strip_cluster_filled_fields(rendered), lambda path, _: path in manual)
     deployed = {
         tag: found
         for spec in earlier
         for tag, found in digests_by_image(spec).items()
         if digests_by_image(live).get(tag) == found
     }
-    return Pins(digests_by_image(rendered) | deployed, []).pin_spec(applied)
+    return ResolvedDigests(digests_by_image(rendered) | deployed, []).pin_spec(applied)
 
 
-async def import_target(call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None) -> Rendering:
+async def import_legacy_rollback_target(
+    call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None
+) -> Rendering:
     """Reconstruct the rendering of a rollback target, which may list only the changed objects. Raises ApiError.
 
     Manual changes in the target cannot be distinguished from its source, so they become part of the source.
     """
-    live = capture(call.state, stack, ReplacedObjects())
-    added = load_deployed(call, stack).added_services
+    live = capture_stack_members(call.state, stack, ReplacedObjects())
+    added = load_own_settings(call, stack).added_services
     apps = {name: spec for name, spec in live.apps.items() if name not in added} | objects.apps
     whole = replace(objects, apps=apps, jobs=live.jobs | objects.jobs)
     if row is None:
         rows = list_deploys(call.state, stack)
         row = next((each for each in reversed(rows[:-1]) if each.status is StackDeployStatus.SUCCEEDED), None)
-    source = await import_source(call, stack, whole, row.source if row else DeploySource(), row.unsized if row else ())
+    source = await import_legacy_source(
+        call, stack, whole, row.source if row else DeploySource(), row.unsized if row else ()
+    )
     return Rendering(
         source=source,
-        apps={name: follow_newest(spec) for name, spec in whole.apps.items() if spec is not None},
-        jobs={name: follow_newest(spec) for name, spec in whole.jobs.items() if spec is not None},
+        apps={name: unpin_versions(spec) for name, spec in whole.apps.items() if spec is not None},
+        jobs={name: unpin_versions(spec) for name, spec in whole.jobs.items() if spec is not None},
     )
 
 
-async def import_source(
+async def import_legacy_source(
     call: Call, stack: str, objects: ReplacedObjects, origin: DeploySource, unsized: Collection[str]
 ) -> StoredSource:
     """Reconstruct a stack's source from the objects that a deploy or a recovery point saved. Raises ApiError."""
-    settings = load_version(call, stack, objects.settings_version) or load_deployed(call, stack)
+    settings = load_settings_version(call, stack, objects.settings_version) or load_own_settings(call, stack)
     row = find_files_secret(call.state, stack)
     has_files = row is not None and objects.files_version in (0, *row.versions)
     files = await load_files(call, stack, objects.files_version) if has_files else None
@@ -231,7 +241,9 @@ async def import_source(
     suspects = {name for name in references - others if not name.startswith(PREFIX + NAME_PREFIX)}
     if not (secret or suspects):
         return source
-    if (reading := await StoredStack(call, stack, source, objects.files_version).read_original(settings)) is None:
+    if (
+        reading := await StoredStack(call, stack, source, objects.files_version).read_with_original_variables(settings)
+    ) is None:
         # Any of these references may have replaced text that only happened to equal the secret value.
         return replace(source, frozen=tuple(sorted(suspects)))
     read = reading.objects
@@ -251,15 +263,15 @@ def _remove_settings(spec: W, settings: StackSettings) -> W:
     """Return a deployed spec as the files defined it, without `settings` and the mounts of secret variables."""
     hidden = settings.hidden.get(spec.name, FileValues())
     for database, each in hidden.connections.items():
-        spec = without_variables(spec, (each.variable, mount_password(database).env or ""))
+        spec = without_variables(spec, (each.variable, make_password_mount(database).env or ""))
         if each.adds_dependency:
             spec = replace(spec, depends_on=[one for one in spec.depends_on if one.app != database])
         env = {} if each.text is None else {each.variable: each.text}
-        spec = _restore(spec, FileValues(env=env, secrets=each.secrets, configs=each.configs))
+        spec = _restore_file_values(spec, FileValues(env=env, secrets=each.secrets, configs=each.configs))
 
     def restore(container: Any) -> Any:
         own, replaced = settings.get_service(container.name), settings.hidden.get(container.name, FileValues())
-        container = _restore(without_variables(container, own.variables), replaced)
+        container = _restore_file_values(without_variables(container, own.variables), replaced)
         resources = replace(container.resources, **replaced.resources)
         return replace(container, resources=resources)
 
@@ -267,7 +279,7 @@ def _remove_settings(spec: W, settings: StackSettings) -> W:
         return replace(container, secrets=[each for each in container.secrets if not is_variable_mount(each)])
 
     spec = replace(restore(spec), sidecars=list(map(restore, spec.sidecars)))
-    spec = follow_newest(unmount(spec).map_side_containers(unmount))
+    spec = unpin_versions(unmount(spec).map_side_containers(unmount))
     if not isinstance(spec, AppSpec):
         return spec
     saved = {route.key for route in settings.get_service(spec.name).routes}
@@ -279,7 +291,7 @@ def _remove_settings(spec: W, settings: StackSettings) -> W:
     return replace(spec, routes=list(routes.values()), ports=ports, replicas=replicas)
 
 
-def _restore(container: Any, values: FileValues) -> Any:
+def _restore_file_values(container: Any, values: FileValues) -> Any:
     mounts = {"secrets": [*container.secrets, *values.secrets], "configs": [*container.configs, *values.configs]}
     return replace(container, env={**container.env, **values.env}, **mounts)
 
@@ -310,10 +322,10 @@ def _remove_false_references(own: Any, read: Any, suspects: Collection[str]) -> 
 def _has_inserted_reference(own: str, read: str, suspects: Collection[str]) -> bool:
     if len(REFERENCE.findall(own)) <= len(REFERENCE.findall(read)):
         return False
-    return fnmatch.fnmatchcase(read, "".join(_list_pattern_parts(own, suspects)))
+    return fnmatch.fnmatchcase(read, "".join(_list_glob_parts(own, suspects)))
 
 
-def _list_pattern_parts(text: str, suspects: Collection[str]) -> Iterator[str]:
+def _list_glob_parts(text: str, suspects: Collection[str]) -> Iterator[str]:
     for index, part in enumerate(REFERENCE.split(text)):
         is_reference = index % 2 == 1
         yield "*" if is_reference and part in suspects else glob.escape(f"$({part})" if is_reference else part)

@@ -15,17 +15,17 @@ import trio
 from msgspec import Struct
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.render.variables import Readings
+from api.deploy_engine.render.variables import ParsedStackFiles
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, name_image
-from api.formats.compose.secret_fields import map_shown_values
+from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, get_service_image_name
+from api.formats.compose.secret_fields import select_exposed_secrets
 from api.formats.compose.translation import list_existing_objects, translate_stack
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.secret_references import describe_build_argument, describe_exposure, list_variables
+from consensus.model.secret_references import describe_build_arg_leak, describe_exposure, list_variables
 
 BuildArguments = dict[str, dict[str, Any]]
 
@@ -74,12 +74,12 @@ async def read_files(
     )
     messages = {warning.rpartition(": ")[2] for warning in read.warnings}
     interpreted = frozenset(
-        name for name in known if {describe_exposure(name), describe_build_argument(name)} & messages
+        name for name in known if {describe_exposure(name), describe_build_arg_leak(name)} & messages
     )
     document, arguments = read.compose, extract_builds(stack, read.compose, variables)
     values = select_secret_values(call, stack, document, secret_variables)
     objects = await trio.to_thread.run_sync(partial(translate_stack, state, document, stack, secret_values=values))
-    revealed = map_shown_values(objects, values)
+    revealed = select_exposed_secrets(objects, values)
     return InterpolatedProject(
         variables=variables,
         document=document,
@@ -95,7 +95,7 @@ def extract_builds(stack: str, document: dict[str, Any], variables: Mapping[str,
     arguments: BuildArguments = {}
     for name, service in document["services"].items():
         if service.get("build"):
-            service["image"] = name_image(stack, name, service)
+            service["image"] = get_service_image_name(stack, name, service)
             build = service.pop("build")
             arguments[name] = dict(build.get("args") or {})
             if build.get("dockerfile_inline", "").startswith(GENERATED_MARKER):
@@ -104,7 +104,7 @@ def extract_builds(stack: str, document: dict[str, Any], variables: Mapping[str,
     return arguments
 
 
-def compare_interpolations(original: InterpolatedProject, present: InterpolatedProject) -> Readings:
+def compare_interpolations(original: InterpolatedProject, present: InterpolatedProject) -> ParsedStackFiles:
     """Compare two interpolations of a stack's files, and return the input for rendering its specs.
 
     The result also lists the changed variables that take effect only after a build or a deploy of the files.
@@ -127,7 +127,7 @@ def compare_interpolations(original: InterpolatedProject, present: InterpolatedP
             if name in keys or any(each.get(name) and each[name] in text for each in (old, new) for text in texts)
         ]
         deferred |= dict.fromkeys((chosen or changed) if keys else (), f"that changes the build arguments of {service}")
-    return Readings(
+    return ParsedStackFiles(
         original=original.objects,
         present=present.objects,
         deferred=deferred,

@@ -8,14 +8,14 @@ from __future__ import annotations
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import as_request
+from api.deploy_engine.changes import to_request_spec
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.stack import load_source, render
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call
-from api.formats.compose.stored.import_0_7 import import_stack
+from api.formats.compose.stored.import_0_7 import import_legacy_rendering
 from api.formats.compose.stored.stored_stack import StoredStack
-from consensus.apply.stack_objects import list_rows
+from consensus.apply.stack_objects import list_stack_members
 from consensus.apply.stack_rollouts import find_target_spec
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.stack_rendering import Rendering
@@ -30,25 +30,27 @@ async def load_rendering(call: Call, stack: str) -> Rendering:
         return stored
     # A preview uses production's settings, so it has no record of the values that they replaced.
     is_known = call.state.feature_level >= STACK_SETTINGS and stack not in call.state.previews
-    if not (is_known and (list_rows(call.state, "apps", stack) or list_rows(call.state, "jobs", stack))):
+    if not (
+        is_known and (list_stack_members(call.state, "apps", stack) or list_stack_members(call.state, "jobs", stack))
+    ):
         return Rendering()
     # Reading the stored files must not limit the request to their author's permissions.
-    return await import_stack(call.follow_up(), stack)
+    return await import_legacy_rendering(call.copy_for_next_command(), stack)
 
 
-async def update_source(call: Call, stack: str, rendering: Rendering) -> Rendering:
+async def reinterpolate_source(call: Call, stack: str, rendering: Rendering) -> Rendering:
     """Return `rendering` with its source interpolated again with the current stack variables.
 
     This is for services that stay deployed although the new files omit them. Raises ApiError.
     """
-    stored, settings = StoredStack(call.follow_up(), stack, rendering.source), load_settings(call, stack)
+    stored, settings = StoredStack(call.copy_for_next_command(), stack, rendering.source), load_settings(call, stack)
     if not stored.is_outdated(settings):
         return rendering
     base = (await stored.describe(settings)).base
     return replace(rendering, source=replace(rendering.source, apps=dict(base.apps), jobs=dict(base.jobs)))
 
 
-async def render_running(call: Call, stack: str) -> tuple[StackSettings, Rendering]:
+async def load_settings_and_rendering(call: Call, stack: str) -> tuple[StackSettings, Rendering]:
     """Return the stack's settings and its rendering. Raises ApiError.
 
     The returned settings record which source values they override.
@@ -58,10 +60,10 @@ async def render_running(call: Call, stack: str) -> tuple[StackSettings, Renderi
     return rendered.settings, rendering
 
 
-def describe_running(state: State, stack: str) -> DesiredObjects:
+def collect_deployed_objects(state: State, stack: str) -> DesiredObjects:
     """Return the stack's deployed apps and jobs, with their images and secrets, as of the end of any rollout."""
-    apps = (as_request(state, find_target_spec(state, app)) for app in list_rows(state, "apps", stack))
-    jobs = (as_request(state, job.spec) for job in list_rows(state, "jobs", stack))
+    apps = (to_request_spec(state, find_target_spec(state, app)) for app in list_stack_members(state, "apps", stack))
+    jobs = (to_request_spec(state, job.spec) for job in list_stack_members(state, "jobs", stack))
     return DesiredObjects(
         apps={spec.name: spec for spec in apps},
         jobs={spec.name: spec for spec in jobs},

@@ -41,7 +41,7 @@ def select_referenced_variables(files: ComposeFiles, variables: Collection[str])
     return [name for name in variables if name in used]
 
 
-async def keep_secret(
+async def mark_secret_overrides(
     call: Call, stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects
 ) -> StackSettingsChange:
     """Return `body` with `secret` set on each new variable that overrides a secret value.

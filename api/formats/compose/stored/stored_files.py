@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import translate_unavailable
-from api.deploy_engine.substitutions import mount_variable, name_references
+from api.deploy_engine.substitutions import make_variable_mount, map_secret_references
 from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.http.errors import Unavailable
-from api.specs.secret_values import has_value
+from api.specs.secret_values import secret_has_value
 from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import LABEL, find_files_secret
 from consensus.authorization.access import Access, RequiredPermission
@@ -32,7 +32,7 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
 from consensus.queries.security.authors import find_author_permissions
-from consensus.queries.stacks.owned_objects import EXTERNAL_LABEL, list_created, name_entry
+from consensus.queries.stacks.owned_objects import EXTERNAL_LABEL, format_external_label_entry, list_deploy_created_keys
 
 SECRET_NAME = LABEL
 """The name of the secret that holds the files."""
@@ -56,30 +56,32 @@ async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles |
 
     Raises Unavailable if this node cannot decrypt them.
     """
-    files = await _load_stored(call, stack, version)
+    files = await _load_stored_files(call, stack, version)
     if files is None:
         return None
-    environment = {name: _hide_value(call, stack, name, text) for name, text in files.environment.items()}
+    environment = {
+        name: _replace_secret_with_reference(call, stack, name, text) for name, text in files.environment.items()
+    }
     return replace(_omit_decrypted(files), environment=environment)
 
 
-def _hide_value(call: Call, stack: str, name: str, text: str) -> str:
+def _replace_secret_with_reference(call: Call, stack: str, name: str, text: str) -> str:
     """Return a reference in place of `text` if the services received this variable as a secret.
 
     Git deploys by version 0.7.0 stored such values with the files, and the stack's variables may no longer include
     them.
     """
-    for reference in name_references([(name, text)]):
-        if (row := find_secret(call.state, stack, mount_variable(reference).name)) is not None:
+    for reference in map_secret_references([(name, text)]):
+        if (row := find_secret(call.state, stack, make_variable_mount(reference).name)) is not None:
             with translate_unavailable():
                 values = [call.deps.secret_values.open(call.state, row.name, version) for version in row.versions]
             return f"$({reference})" if text.encode() in values else text
     return text
 
 
-async def load_decrypted(call: Call, stack: str) -> dict[str, str]:
+async def load_decrypted_values(call: Call, stack: str) -> dict[str, str]:
     """Return the decrypted values that the files of the last deploy refer to. Raises Unavailable."""
-    files = await _load_stored(call, stack, 0)
+    files = await _load_stored_files(call, stack, 0)
     if not isinstance(files, StoredFiles):
         return {}
     limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
@@ -90,7 +92,7 @@ def _omit_decrypted(files: ComposeFiles) -> ComposeFiles:
     return ComposeFiles(**{name: getattr(files, name) for name in ComposeFiles.__struct_fields__})
 
 
-async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | None:
+async def _load_stored_files(call: Call, stack: str, version: int) -> ComposeFiles | None:
     row = find_files_secret(call.state, stack)
     if row is None:
         return None
@@ -122,14 +124,14 @@ async def plan_storage(
 ) -> FileStoragePlan:
     """Plan to store `files`, or to delete the files of an earlier deploy if `files` is None.
 
-    `external` lists the objects that the files declare external, in the format of `name_entry`. `rights` are the
-    author's permissions to record with the files; see `RecordWrite`.
+    `external` lists the objects that the files declare external, in the format of `format_external_label_entry`.
+    `rights` are the author's permissions to record with the files; see `RecordWrite`.
     """
     declared = {
         entry: f"{noun} {short(key)}"
         for table, noun in (_RESOURCE_TYPE_NAMES.items() if external else ())
-        for key in list_created(call.state, table, stack)
-        if (entry := name_entry(table, key)) in external
+        for key in list_deploy_created_keys(call.state, table, stack)
+        if (entry := format_external_label_entry(table, key)) in external
     }
     given_up = " ".join(declared)
     before, path = find_files_secret(call.state, stack), f"/security/secrets/{SECRET_NAME}?namespace={stack}"
@@ -137,7 +139,7 @@ async def plan_storage(
         # Older nodes cannot decode file permissions or empty directories.
         plain = {name: replace(file, access=None) for name, file in files.files.items() if not name.endswith("/")}
         files = replace(files, files=plain)
-    data = b"" if files is None else await trio.to_thread.run_sync(_pack, files)
+    data = b"" if files is None else await trio.to_thread.run_sync(_compress_files, files)
     problem = ""
     if len(data) > MAX_BYTES:
         problem, data = f"compressed, they exceed {MAX_BYTES // 1024} KiB", b""
@@ -151,7 +153,7 @@ async def plan_storage(
         verb, operation = "update", RecordWrite("PUT", path, content, rights)
     else:
         verb, operation = "delete", RecordWrite("DELETE", path)
-    needed = bool(data) if before is None else labels != before.labels or not has_value(call, before, data)
+    needed = bool(data) if before is None else labels != before.labels or not secret_has_value(call, before, data)
     if needed and not call.identity.reach(need := RequiredPermission(Access.OPERATE, f"secrets:{verb}")).holds(stack):
         problem, needed = f"you lack the permission {need.permission}", False
     warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
@@ -173,7 +175,7 @@ async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[st
     row = find_files_secret(call.state, stack)
     if row is None or version not in row.versions:
         return {}
-    files = await _load_stored(call, stack, version)
+    files = await _load_stored_files(call, stack, version)
     external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_permissions(call.state, row, version)
     return (await plan_storage(call, stack, files, external=external, rights=rights)).operations
 
@@ -183,7 +185,7 @@ def is_generated(value: bytes) -> bool:
     return _unpack(value).file.startswith(GENERATED_MARKER)
 
 
-def _pack(files: ComposeFiles) -> bytes:
+def _compress_files(files: ComposeFiles) -> bytes:
     return zstandard.compress(msgspec.msgpack.encode(files))
 
 

@@ -9,18 +9,23 @@ from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import NAME_PREFIX
 from api.deploy_engine.render.stack import Rendered, load_source, render
-from api.deploy_engine.render.variables import Readings
-from api.deploy_engine.rendering import may_search
+from api.deploy_engine.render.variables import ParsedStackFiles
+from api.deploy_engine.rendering import may_search_for_secrets
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.substitutions import Variables, move_configs, name_references, replace_values
-from api.deploy_engine.variable_secrets import find_named_secrets
+from api.deploy_engine.substitutions import (
+    Variables,
+    convert_configs_to_secrets,
+    map_secret_references,
+    replace_with_references,
+)
+from api.deploy_engine.variable_secrets import find_referenced_secrets
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.decrypted_files import separate_decrypted
+from api.formats.compose.stored.decrypted_files import extract_decrypted_values
 from api.formats.compose.stored.reinterpolation import InterpolatedProject, compare_interpolations, read_files
 from api.formats.compose.stored.secret_variables import select_referenced_variables
 from api.formats.compose.stored.stored_files import load_files
-from api.formats.compose.stored.stored_variables import list_other_secret_variables
+from api.formats.compose.stored.stored_variables import list_stored_and_past_secrets
 from api.http.errors import InvalidRequest
 from api.specs.stored_inputs import limit_to_author_permissions
 from api.views.stack import find_files_secret
@@ -52,7 +57,7 @@ class StoredStack:
         readings = (
             await self.read_with_old_and_new_variables(settings) if has_contents or self.is_outdated(settings) else None
         )
-        values = name_references([*settings.secret_variables, *self._others])
+        values = map_secret_references([*settings.secret_variables, *self._others])
         source = load_source(self._stack, self.source)
         return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
 
@@ -61,10 +66,10 @@ class StoredStack:
         try:
             return await self.render(settings, has_contents=has_contents)
         except InvalidRequest:
-            source, values = load_source(self._stack, self.source), name_references(settings.secret_variables)
+            source, values = load_source(self._stack, self.source), map_secret_references(settings.secret_variables)
             return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
 
-    def rely_on_inputs(self, call: Call, settings: StackSettings, version: int = 0) -> None:
+    def limit_to_input_authors(self, call: Call, settings: StackSettings, version: int = 0) -> None:
         """Limit the request to the permissions of the users who wrote the stack's files, settings and secrets.
 
         This applies to the first deploy of changed variables. A git-deployed stack's variables can change without a
@@ -75,7 +80,7 @@ class StoredStack:
         for name, number in ((STACK_LABEL, self._files_version), (SETTINGS_SECRET, version)):
             if (row := find_secret(call.state, stack, name)) is not None and number in (0, *row.versions):
                 limit_to_author_permissions(call, row, stack, number)
-        for row in find_named_secrets(call.state, stack, settings):
+        for row in find_referenced_secrets(call.state, stack, settings):
             limit_to_author_permissions(call, row, stack)
 
     def is_outdated(self, settings: StackSettings) -> bool:
@@ -84,22 +89,22 @@ class StoredStack:
         is_rotated = any(secret.get(name, value) != value for name, value in self.source.revealed.items())
         return is_rotated or self.source.variables != settings.file_variables
 
-    def names_new_databases(self, settings: StackSettings) -> bool:
+    def uses_new_database_variables(self, settings: StackSettings) -> bool:
         """Return whether the loaded files use database variables that are new or changed since their deploy."""
         new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
         return self._files is not None and bool(select_referenced_variables(self._files, new))
 
-    async def read_with_old_and_new_variables(self, settings: StackSettings) -> Readings | None:
+    async def read_with_old_and_new_variables(self, settings: StackSettings) -> ParsedStackFiles | None:
         """Parse the files with their original variables and with those in `settings`, and compare the results.
 
         Returns None if this node cannot parse the files.
         """
-        if (original := await self.read_original(settings)) is None:
+        if (original := await self.read_with_original_variables(settings)) is None:
             return None
         present = await self._read(settings.file_variables, settings.secret_variables)
         return compare_interpolations(original, present)
 
-    async def read_original(self, settings: StackSettings) -> InterpolatedProject | None:
+    async def read_with_original_variables(self, settings: StackSettings) -> InterpolatedProject | None:
         """Parse the files with the variables that their deploy used, or return None if this node cannot.
 
         `settings` supplies the secret values.
@@ -128,8 +133,8 @@ class StoredStack:
                 # Git deploys by version 0.7.0 stored the stack variables with the files.
                 own = {key: text for key, text in self._files.environment.items() if key not in self.source.variables}
                 self._files = replace(self._files, environment=own)
-            decrypted, _ = await separate_decrypted(call, stack, {}, self._files, [])
-            self._others = [*decrypted.items(), *list_other_secret_variables(call, stack)]
+            decrypted, _ = await extract_decrypted_values(call, stack, {}, self._files, [])
+            self._others = [*decrypted.items(), *list_stored_and_past_secrets(call, stack)]
         return self._files is not None
 
     async def _read(self, variables: dict[str, str], secret_variables: Variables) -> InterpolatedProject:
@@ -139,8 +144,8 @@ class StoredStack:
             known = [*secret_variables, *self._others]
             reading = await read_files(self._call, self._stack, self._files, variables, known)
             # Replace decrypted values as a deploy does, so that the result matches the stored source.
-            values = name_references(known) if may_search(self._call, self._stack) else {}
+            values = map_secret_references(known) if may_search_for_secrets(self._call, self._stack) else {}
             decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
-            objects, _ = await trio.to_thread.run_sync(replace_values, reading.objects, decrypted)
-            self._readings[key] = replace(reading, objects=move_configs(objects, values.values()))
+            objects, _ = await trio.to_thread.run_sync(replace_with_references, reading.objects, decrypted)
+            self._readings[key] = replace(reading, objects=convert_configs_to_secrets(objects, values.values()))
         return self._readings[key]

@@ -10,15 +10,15 @@ import base64
 import re
 from collections.abc import Mapping
 
-from api.deploy_engine.secret_rows import find_secret, plan_write
-from api.deploy_engine.settings_store import find_settings_home, read_settings, translate_unavailable
-from api.deploy_engine.variable_secrets import find_named_secrets, resolve_variables
+from api.deploy_engine.secret_rows import find_secret, plan_secret_write
+from api.deploy_engine.settings_store import find_settings_namespace, read_settings, translate_unavailable
+from api.deploy_engine.variable_secrets import find_referenced_secrets, resolve_variables
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import Conflict, Unavailable
-from api.specs.secret_values import has_value
+from api.specs.secret_values import secret_has_value
 from consensus.model.expansion import TooLarge
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_references import VARIABLES_SECRET
@@ -43,7 +43,7 @@ def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
     return [*present, *earlier, *load_variables(call, namespace).items()]
 
 
-def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
+def list_stored_and_past_secrets(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return the stack's secret variables, apart from the current values in its settings. Raises ApiError."""
     return [*_list_settings_secrets(call, namespace)[1], *load_variables(call, namespace).items()]
 
@@ -54,26 +54,26 @@ def _list_settings_secrets(call: Call, stack: str) -> tuple[list[tuple[str, str]
     Earlier values matter because a git deploy may have read such a value just before a change, and a release's history
     still contains it.
     """
-    state, open_secret, home = call.state, call.deps.secret_values.open, find_settings_home(call.state, stack)
+    state, open_secret, home = call.state, call.deps.secret_values.open, find_settings_namespace(call.state, stack)
     with translate_unavailable():
         settings = read_settings(state, open_secret, stack)
-        ages = range(1, max((len(row.versions) for row in find_named_secrets(state, home, settings)), default=0))
+        ages = range(1, max((len(row.versions) for row in find_referenced_secrets(state, home, settings)), default=0))
         versions = [resolve_variables(state, open_secret, home, settings, age) for age in ages]
     present = dict.fromkeys(settings.secret_variables)
     earlier = dict.fromkeys(each for version in versions for each in version.secret_variables if each not in present)
     return list(present), list(earlier)
 
 
-def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
+def plan_variables_write(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
     """Return the API request that stores `variables`, as {display name: request}, or {} if unchanged."""
     if variables == load_variables(call, stack):
         return {}
-    return plan_secret(
-        call, stack, VARIABLES_SECRET, write_variables(variables).encode(), "The stack's passwords and keys"
+    return plan_stack_secret_write(
+        call, stack, VARIABLES_SECRET, format_env_file(variables).encode(), "The stack's passwords and keys"
     )
 
 
-def write_variables(variables: Mapping[str, str]) -> str:
+def format_env_file(variables: Mapping[str, str]) -> str:
     """Serialise `variables` in ``.env`` format, quoted so that the values parse back exactly."""
 
     def quote(value: str) -> str:
@@ -98,12 +98,12 @@ def open_secret(call: Call, stack: str, name: str) -> bytes | None:
         raise Unavailable(str(error)) from None
 
 
-def plan_secret(call: Call, stack: str, name: str, value: bytes, description: str) -> dict[str, Operation]:
+def plan_stack_secret_write(call: Call, stack: str, name: str, value: bytes, description: str) -> dict[str, Operation]:
     """Return the API request that sets a stack's secret, as {display name: request}, or {} if unchanged."""
     row = find_secret(call.state, stack, name)
     content = {"value": base64.b64encode(value).decode(), "encoding": "base64"}
     if row is None:
         content["description"] = description
-    elif has_value(call, row, value):
+    elif secret_has_value(call, row, value):
         return {}
-    return {f"secret {name}": plan_write(row, stack, name, content)}
+    return {f"secret {name}": plan_secret_write(row, stack, name, content)}

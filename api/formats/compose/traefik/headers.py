@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from api.formats.compose.traefik.labels import Options, is_true, split_list
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 from consensus.model.route_headers import Cors
 
 REQUEST_HEADER = "headers.customrequestheaders."
@@ -37,7 +37,7 @@ _CREDENTIALS, _MAX_AGE = "headers.accesscontrolallowcredentials", "headers.acces
 CORS_OPTIONS = frozenset((*_CORS_LISTS, _CREDENTIALS, _MAX_AGE, "headers.addvaryheader"))
 
 
-def is_response_option(option: str) -> bool:
+def is_response_header_option(option: str) -> bool:
     """Return whether `list_response_headers` reads this option."""
     return (
         option in _BOOLEAN_HEADER_OPTIONS
@@ -59,7 +59,7 @@ def list_response_headers(options: Options) -> Iterator[tuple[str, str, str]]:
         (option, *header) for option, header in _BOOLEAN_HEADER_OPTIONS.items() if is_true(options.get(option, ""))
     )
     parts = [option for option in _HSTS_PARTS if is_true(options.get(option, ""))]
-    if parts and is_count(seconds := options.get("headers.stsseconds", "")) and int(seconds):
+    if parts and is_unsigned_integer(seconds := options.get("headers.stsseconds", "")) and int(seconds):
         value = f"max-age={int(seconds)}" + "".join(_HSTS_PARTS[option] for option in parts)
         yield parts[0], "Strict-Transport-Security", value
 

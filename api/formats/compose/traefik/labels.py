@@ -17,7 +17,7 @@ from api.formats.compose.traefik.static_config import TRUE, StaticConfig
 Options = Mapping[str, str]
 Middlewares = Mapping[str, Options]
 """The options of each middleware, such as ``basicauth.users``, keyed by middleware name."""
-_KNOWN = re.compile(r"traefik\.http\.(routers|services|middlewares|serverstransports)\.[^.]+\..+", re.IGNORECASE)
+_KNOWN_LABEL = re.compile(r"traefik\.http\.(routers|services|middlewares|serverstransports)\.[^.]+\..+", re.IGNORECASE)
 
 
 class LabelDefinitions(Struct, frozen=True):
@@ -50,10 +50,10 @@ def is_enabled(labels: Mapping[str, str], static: StaticConfig) -> bool:
     return all(given) if given else static.exposes_by_default
 
 
-def check_labels(labels: Mapping[str, str]) -> None:
+def reject_unknown_labels(labels: Mapping[str, str]) -> None:
     """Raise NotCarried if a label is misspelled, since it may have been meant to protect the service."""
     for label in labels:
-        if label.lower().startswith("traefik.http.") and not _KNOWN.fullmatch(label):
+        if label.lower().startswith("traefik.http.") and not _KNOWN_LABEL.fullmatch(label):
             raise NotCarried(f"the label `{label}` is unknown")
 
 

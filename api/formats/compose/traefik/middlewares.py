@@ -18,24 +18,24 @@ from api.formats.compose.traefik.forward_auth import translate_forward_auth
 from api.formats.compose.traefik.headers import (
     CORS_OPTIONS,
     REQUEST_HEADER,
-    is_response_option,
+    is_response_header_option,
     list_response_headers,
     translate_cors,
 )
 from api.formats.compose.traefik.labels import Middlewares, Options, is_true, split_list, unescape_dollars
 from api.formats.compose.traefik.path_rewrites import (
-    read_literal,
+    parse_literal_path,
     translate_pattern_redirect,
+    translate_prefix_stripping,
     translate_rewrite,
-    translate_strip,
 )
 from api.formats.compose.traefik.redirect_regex import WELL_KNOWN, translate_redirect
 from api.formats.compose.traefik.rules import NotCarried
 from api.formats.compose.traefik.static_config import FALSE
 from consensus.model.expansion import TooLarge, spend
 from consensus.model.http_route import MAX_PATTERNS, Redirect
-from consensus.model.namespace import name_from
-from consensus.model.quantity import is_count
+from consensus.model.namespace import make_valid_name
+from consensus.model.quantity import is_unsigned_integer
 from consensus.model.rate_limit import RateLimit
 from consensus.model.route_headers import RouteHeaders, find_header_problem
 from consensus.model.route_login import RouteLogin
@@ -80,9 +80,9 @@ def expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterat
             yield from expand_chain(options["chain.middlewares"], middlewares, depth + 1)
 
 
-def may_protect(middleware: Options) -> bool:
+def may_restrict_access(middleware: Options) -> bool:
     """Return whether dropping this middleware could weaken the service's access control."""
-    if len(_list_kinds(middleware)) != 1:
+    if len(_list_middleware_types(middleware)) != 1:
         return True
     if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known(middleware):
         return False
@@ -94,19 +94,19 @@ def may_protect(middleware: Options) -> bool:
     )
 
 
-def only_edits(middleware: Options) -> bool:
+def only_modifies_requests(middleware: Options) -> bool:
     """Return whether the middleware only modifies requests, and never rejects one."""
-    kinds = _list_kinds(middleware)
+    kinds = _list_middleware_types(middleware)
     return len(kinds) == 1 and kinds[0] in (*_REWRITING, "headers") and "headers.allowedhosts" not in middleware
 
 
 def redirects_to_https(middleware: Options) -> bool:
     """Return whether the middleware redirects all plain HTTP requests to HTTPS."""
     is_for_http = middleware.get("redirectregex.regex", "").lstrip("^").startswith("http://")
-    return middleware.get("redirectscheme.scheme") == "https" or (is_for_http and not may_protect(middleware))
+    return middleware.get("redirectscheme.scheme") == "https" or (is_for_http and not may_restrict_access(middleware))
 
 
-def _list_kinds(middleware: Options) -> list[str]:
+def _list_middleware_types(middleware: Options) -> list[str]:
     return sorted({option.partition(".")[0] for option in middleware})
 
 
@@ -159,7 +159,7 @@ class RouterSettings:
         if not options:
             raise NotCarried(f"middleware {name!r} is not in this file exactly once, and may protect the service")
         spend(size=sum(map(len, options.values())), values=sum(1 + value.count(",") for value in options.values()))
-        kind, *others = _list_kinds(options)
+        kind, *others = _list_middleware_types(options)
         if others:
             raise NotCarried(f"middleware {name!r} is both `{kind}` and `{others[0]}`, which Traefik refuses")
         if kind == "forwardauth":
@@ -176,11 +176,15 @@ class RouterSettings:
         elif kind == "headers":
             self._add_response_headers(name, options)
         elif kind == "basicauth":
-            self._add_users(name, options)
+            self._add_basic_auth_users(name, options)
         elif kind in ("ipallowlist", "ipwhitelist") and f"{kind}.sourcerange" not in options:
             raise NotCarried(f"middleware {name!r} has no `sourceRange`")
         for option, value in options.items():
-            if option not in _GROUPED_OPTIONS and option not in _IGNORED_OPTIONS and not is_response_option(option):
+            if (
+                option not in _GROUPED_OPTIONS
+                and option not in _IGNORED_OPTIONS
+                and not is_response_header_option(option)
+            ):
                 self._add_option(name, option, value)
 
     def _add_option(self, name: str, option: str, value: str) -> None:
@@ -207,17 +211,19 @@ class RouterSettings:
                 pass
             case "ipallowlist.sourcerange" | "ipwhitelist.sourcerange":
                 ranges = tuple(each.strip() for each in value.split(","))
-                self._fields["allow_from"] = _intersect(self._fields.get("allow_from", ranges), ranges)
+                self._fields["allow_from"] = _intersect_allow_lists(self._fields.get("allow_from", ranges), ranges)
             case "stripprefix.prefixes":
-                self._add_strip(name, option, [(each, re.escape(each)) for each in split_list(value)])
+                self._add_prefix_stripping(name, option, [(each, re.escape(each)) for each in split_list(value)])
             case "stripprefixregex.regex":
-                self._add_strip(name, option, [(read_literal(each), each) for each in split_list(value)])
+                self._add_prefix_stripping(
+                    name, option, [(parse_literal_path(each), each) for each in split_list(value)]
+                )
             case "compress":
                 self._fields["compress"] = value.lower() not in FALSE
             case _ if option.startswith("compress."):
                 self._fields["compress"] = True
                 self.warnings.append(f"ignored: `{option}` of middleware {name!r}: text is sent with gzip")
-            case "headers.stsseconds" if is_count(value):
+            case "headers.stsseconds" if is_unsigned_integer(value):
                 # The first middleware wins, because a response passes through it last.
                 if int(value):
                     self._fields.setdefault("hsts", f"{int(value)}s")
@@ -228,12 +234,12 @@ class RouterSettings:
             case _ if option.startswith(REQUEST_HEADER):
                 with self._handle_unsupported(name, {option: value}, option):
                     self._set_request_header(option.removeprefix(REQUEST_HEADER).title(), unescape_dollars(value))
-            case "buffering.maxrequestbodybytes" if is_count(value):
+            case "buffering.maxrequestbodybytes" if is_unsigned_integer(value):
                 if int(value):
                     self._fields["max_body"] = min(int(value), self._fields.get("max_body", int(value)))
             case _ if option.startswith("ratelimit.sourcecriterion."):
                 self.warnings.append(f"ignored: `{option}` of middleware {name!r}: limits are per client address")
-            case _ if option in _HARMLESS_OPTIONS or not may_protect({option: value}):
+            case _ if option in _HARMLESS_OPTIONS or not may_restrict_access({option: value}):
                 self.warnings.append(f"ignored: `{option}` of middleware {name!r}")
             case _:
                 raise NotCarried(f"`{option}` of middleware {name!r} is not supported, and may protect the service")
@@ -249,7 +255,7 @@ class RouterSettings:
         except TooLarge:
             raise
         except ValueError as error:
-            if dropped is not None and may_protect(dropped):
+            if dropped is not None and may_restrict_access(dropped):
                 raise NotCarried(f"`{option}` of middleware {name!r} may protect the service: {error}") from None
             self.warnings.append(f"ignored: `{option}` of middleware {name!r}: {error}")
 
@@ -257,12 +263,12 @@ class RouterSettings:
         if not self._has_route_rules:
             raise ValueError("deploy again when all nodes are upgraded")
 
-    def _add_users(self, name: str, options: Options) -> None:
+    def _add_basic_auth_users(self, name: str, options: Options) -> None:
         if "basicauth.users" not in options:
             raise NotCarried(f"`{min(options)}` of middleware {name!r} is not supported without `users`")
         if "Authorization" in self._request:
             raise NotCarried(f"middleware {name!r} would get the client's `Authorization`: name it before `headers`")
-        secret = name_from(f"{name.removesuffix('@docker')}.users")
+        secret = make_valid_name(f"{name.removesuffix('@docker')}.users")
         lines = unescape_dollars(options["basicauth.users"]).split(",")
         self.secrets[secret] = "".join(f"{line.strip()}\n" for line in lines)
         if self._fields.setdefault("basic_auth", secret) != secret:
@@ -311,7 +317,7 @@ class RouterSettings:
 
     def _add_rate_limit(self, options: Options) -> None:
         average, burst = options.get("ratelimit.average", "0"), options.get("ratelimit.burst", "1")
-        if not (is_count(average) and is_count(burst)):
+        if not (is_unsigned_integer(average) and is_unsigned_integer(burst)):
             raise ValueError("expected whole numbers as `average` and `burst`")
         if not int(average):
             return
@@ -328,7 +334,7 @@ class RouterSettings:
             raise ValueError(f"a route has at most {MAX_PATTERNS} rewrites")
         self._rewrites.append(rewrite)
 
-    def _add_strip(self, name: str, option: str, prefixes: list[tuple[str | None, str]]) -> None:
+    def _add_prefix_stripping(self, name: str, option: str, prefixes: list[tuple[str | None, str]]) -> None:
         """Add a prefix-stripping middleware, as literal prefixes if possible, or else as a rewrite.
 
         `prefixes` holds (literal path, regex) pairs. The path is None if the regex matches more than one path.
@@ -338,7 +344,7 @@ class RouterSettings:
             self.strip.append(paths)
             return
         with self._handle_unsupported(name, None, option):
-            self._add_rewrite(translate_strip(pattern for _, pattern in prefixes))
+            self._add_rewrite(translate_prefix_stripping(pattern for _, pattern in prefixes))
             self.warnings.append(f"middleware {name!r} strips its prefix without sending X-Forwarded-Prefix")
 
     def _add_redirects(self, name: str, options: Options) -> None:
@@ -369,7 +375,7 @@ class RouterSettings:
         known.append(translate_pattern_redirect(options, adds_tls=self._adds_tls))
 
 
-def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
+def _intersect_allow_lists(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
     """Return the intersection of two IP allow lists. Raises NotCarried if it is empty or a range is invalid."""
     if first == second:
         return first

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from api.deploy_engine.notes import Note
 from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildcard_of
 
-Entrance = tuple[str, bool]
+EntryPointLane = tuple[str, bool]
 """A public entry point's name, and whether the connection uses TLS.
 
 This pair is called a lane. Only routers in the same lane compete for a request.
@@ -51,8 +51,8 @@ class RouterClaim(Struct, frozen=True, kw_only=True):
     priority: int
     guards: frozenset[str]
     edits: frozenset[str] = frozenset()
-    lanes: frozenset[Entrance]
-    redirected: frozenset[Entrance] = frozenset()
+    lanes: frozenset[EntryPointLane]
+    redirected: frozenset[EntryPointLane] = frozenset()
     is_certain: bool = False
 
     @property
@@ -94,14 +94,14 @@ def restrict_overlapping_routes(
             if chosen is None or chosen.route.redirect is not None:
                 continue
             route, matching = chosen.route, [claim for claim in rivals if claim.has(path)]
-            if route.keep_http and _find_conflict(chosen.router, matching, path, has_tls=False):
+            if route.keep_http and _find_stricter_router(chosen.router, matching, path, has_tls=False):
                 secure_only.add(chosen)
-            conflict = _find_conflict(chosen.router, matching, path, has_tls=route.tls != OFF)
+            conflict = _find_stricter_router(chosen.router, matching, path, has_tls=route.tls != OFF)
             if conflict is None:
                 continue
             is_bare = path == route.path and all(claim.where != chosen.router.where for claim in matching)
             if is_bare and not route.domain.startswith(WILDCARD):
-                added[TranslatedRoute(_redirect_to_folder(route), chosen.router)] = None
+                added[TranslatedRoute(_make_trailing_slash_redirect(route), chosen.router)] = None
             else:
                 rival, problem = conflict
                 shown = domain + path.removesuffix(_UNMATCHED_SUFFIX)
@@ -166,7 +166,7 @@ def _choose_route(routes: Iterable[TranslatedRoute], path: str) -> TranslatedRou
     return max(having, key=lambda each: (each.route.exact, len(each.route.path)), default=None)
 
 
-def _find_conflict(
+def _find_stricter_router(
     own: RouterClaim, matching: Sequence[RouterClaim], path: str, *, has_tls: bool
 ) -> tuple[RouterClaim, str] | None:
     """Return a router that Traefik may choose and that is stricter than `own`, and a description of the difference."""
@@ -176,7 +176,7 @@ def _find_conflict(
         lanes |= own.lanes - own.redirected
     is_own = any(claim.where == own.where for claim in matching)
     for lane in sorted(lanes):
-        winners = list(_list_winners(matching, lane))
+        winners = list(_list_top_priority_routers(matching, lane))
         # With `keep_http`, the route also replaces another router, in other lanes.
         is_own_lane = lane in own.lanes or own.lanes.isdisjoint(lanes)
         is_hidden = all(claim.service != own.service for claim in winners)
@@ -198,7 +198,7 @@ def _find_conflict(
     return None
 
 
-def _list_winners(matching: Sequence[RouterClaim], lane: Entrance) -> Iterator[RouterClaim]:
+def _list_top_priority_routers(matching: Sequence[RouterClaim], lane: EntryPointLane) -> Iterator[RouterClaim]:
     """Yield the routers that may receive a request. Traefik may choose any of those with equal priority."""
     present = [claim for claim in matching if lane in claim.lanes]
     # Older versions of Traefik have no wildcards in Host(…).
@@ -208,7 +208,7 @@ def _list_winners(matching: Sequence[RouterClaim], lane: Entrance) -> Iterator[R
     return (claim for claim in present if claim.priority >= least)
 
 
-def _redirect_to_folder(route: HttpRoute) -> HttpRoute:
+def _make_trailing_slash_redirect(route: HttpRoute) -> HttpRoute:
     """Return an exact route that redirects `/a` to `/a/`.
 
     The route for `PathPrefix(/a/)` also matches `/a`, unlike Traefik. This redirect keeps that path from reaching the

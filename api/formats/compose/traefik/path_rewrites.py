@@ -28,24 +28,24 @@ def translate_rewrite(kind: str, options: Options) -> PathRewrite:
     if kind == "replacepathregex":
         regex, replacement = (options.get(f"{kind}.{name}", "").strip() for name in ("regex", "replacement"))
         pattern, to = _translate(regex, replacement, _SAFE_PATH_CHARACTERS)
-        return _check(PathRewrite(pattern=pattern, to=to))
+        return _validate_rule(PathRewrite(pattern=pattern, to=to))
     path = options.get("addprefix.prefix" if kind == "addprefix" else "replacepath.path", "")
     if not path:
         raise ValueError("expected a path")
     if kind == "addprefix":
-        return _check(
+        return _validate_rule(
             PathRewrite(pattern="^/", to=quote(f"{path}/", _SAFE_PATH_CHARACTERS.replace("%", ""), errors="replace"))
         )
-    return _check(PathRewrite(pattern="^/.*", to=quote(path, _SAFE_PATH_CHARACTERS, errors="replace")))
+    return _validate_rule(PathRewrite(pattern="^/.*", to=quote(path, _SAFE_PATH_CHARACTERS, errors="replace")))
 
 
-def translate_strip(patterns: Iterable[str]) -> PathRewrite:
+def translate_prefix_stripping(patterns: Iterable[str]) -> PathRewrite:
     """Return a rewrite that strips the first of `patterns` that matches the start of a path."""
     pattern, to = _translate(f"^(?:{'|'.join(patterns)})", "", _SAFE_PATH_CHARACTERS)
-    return _check(PathRewrite(pattern=pattern, to=to))
+    return _validate_rule(PathRewrite(pattern=pattern, to=to))
 
 
-def read_literal(pattern: str) -> str | None:
+def parse_literal_path(pattern: str) -> str | None:
     """Return the literal path that a prefix regex matches, or None if it can match more than one path."""
     found = _LITERAL.fullmatch(pattern)
     return found[1].replace("\\", "") if found else None
@@ -61,7 +61,7 @@ def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRe
         regex.replace("http:", "https?:") if adds_tls else regex, replacement, f"{_SAFE_PATH_CHARACTERS}?#"
     )
     status = 308 if is_true(options.get("redirectregex.permanent", "")) else 307
-    return _check(PatternRedirect(pattern=pattern, to=to, status=status))
+    return _validate_rule(PatternRedirect(pattern=pattern, to=to, status=status))
 
 
 def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
@@ -84,7 +84,7 @@ def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
     return pattern, _REFERENCE.sub(convert, unescape_dollars(replacement))
 
 
-def _check(rule: _Rule) -> _Rule:
+def _validate_rule(rule: _Rule) -> _Rule:
     for _, problem in rule.problems():
         raise ValueError(problem)
     if len(rule.to) > _MAX_PATTERN_LENGTH:

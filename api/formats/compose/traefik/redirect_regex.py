@@ -45,7 +45,7 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
         if not all(is_whole or path.startswith(WELL_KNOWN) for path, is_whole in paths):
             raise
         targets = {path: find_target(path) for path, _ in paths}
-        return {path: _redirect_path(to, status) for path, to in targets.items() if to is not None}
+        return {path: _make_exact_path_redirect(to, status) for path, to in targets.items() if to is not None}
     if target is None:
         return {}
     to = target.removesuffix(f"/{ANY_SUFFIX}")
@@ -56,7 +56,7 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
     return {None: Redirect(to=to, status=status, keep_path=to != target)}
 
 
-def _redirect_path(to: str, status: int) -> Redirect:
+def _make_exact_path_redirect(to: str, status: int) -> Redirect:
     """Return the redirect for one exact path.
 
     If the target URL has a path, `keep_path` preserves only the request's query string.

@@ -22,25 +22,25 @@ from api.formats.compose.traefik.labels import (
     LabelDefinitions,
     Middlewares,
     Options,
-    check_labels,
     group_options_by_name,
     is_enabled,
     is_true,
+    reject_unknown_labels,
 )
 from api.formats.compose.traefik.middlewares import (
     RouterSettings,
     expand_chain,
-    may_protect,
-    only_edits,
+    may_restrict_access,
+    only_modifies_requests,
     redirects_to_https,
 )
 from api.formats.compose.traefik.overlaps import TOP_PRIORITY, RouterClaim
-from api.formats.compose.traefik.rules import NotCarried, estimate_rule, read_rule
+from api.formats.compose.traefik.rules import NotCarried, overestimate_rule_matches, parse_router_rule
 from api.formats.compose.traefik.static_config import FALSE, EntryPoint, StaticConfig
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
 from consensus.model.expansion import get_allowance, spend
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
-from consensus.model.quantity import is_count
+from consensus.model.quantity import is_unsigned_integer
 
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
 _ROUTER_OPTION = re.compile(
@@ -125,7 +125,7 @@ def translate_labels(
     services = group_options_by_name(labels, "http.services")
     backends = Backends(service, services, tuple(ports))
     # If several routers match the same requests, the first in this order gets the route.
-    for name in sorted(routers, key=lambda name: (-_priority(routers[name]), name)):
+    for name in sorted(routers, key=lambda name: (-_compute_router_priority(routers[name]), name)):
         options, where = routers[name], f"{place}.traefik.http.routers.{name}"
         before, is_routed = (dict(result.routes), dict(result.routers)), False
         try:
@@ -143,28 +143,28 @@ def translate_labels(
         # need TLS.
         is_known = static.entry_points is not None or "entrypoints" in options or _has_tls(options)
         try:
-            check_labels(labels)
+            reject_unknown_labels(labels)
             if name in declared.conflicting_routers:
                 raise NotCarried("another service has a router of this name")
             if not is_proxy:
                 tls = _choose_tls(options, entry_points.values(), middlewares, is_known=is_known or len(routers) == 1)
                 if tls is not None:
-                    _add_routes(result, options, tls, where, declared, backends)
+                    _add_router_routes(result, options, tls, where, declared, backends)
                     is_routed = True
                 else:
                     result.notes.append(Note(where, ONLY_REDIRECTS_WARNING))
         except NotCarried as error:
             result.routes, result.routers = before
             result.notes.append(_make_no_route_warning(where, error))
-        claim = _make_claim(options, entry_points, middlewares, service, where, is_routed=is_routed)
+        claim = _make_router_claim(options, entry_points, middlewares, service, where, is_routed=is_routed)
         if not is_routed and (named := options.get("service", "").removesuffix("@docker")) and named not in services:
             claim = replace(claim, service=named)
         claim = replace(claim, is_certain=is_routed and (is_known or not claim.redirected))
-        result.claims += _list_claims(claim, options.get("rule", ""), static)
+        result.claims += _narrow_claim_to_rule(claim, options.get("rule", ""), static)
     return result
 
 
-def list_foreign_routers(proxy: str, labelled: LabelTranslation) -> Iterator[Note]:
+def warn_about_foreign_routers(proxy: str, labelled: LabelTranslation) -> Iterator[Note]:
     """Yield a warning for each router in Traefik's own labels that targets another container's service."""
     for where, service in {claim.where: claim.service for claim in labelled.claims}.items():
         if service and service != proxy and "@" not in service:
@@ -175,7 +175,7 @@ def _make_no_route_warning(where: str, error: NotCarried) -> Note:
     return Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one")
 
 
-def _add_routes(
+def _add_router_routes(
     result: LabelTranslation, options: Options, tls: str, where: str, declared: LabelDefinitions, backends: Backends
 ) -> None:
     """Add the routes of one router. Raises NotCarried."""
@@ -184,7 +184,7 @@ def _add_routes(
     for name in options:
         if not _ROUTER_OPTION.fullmatch(name):
             raise NotCarried(f"its `{name}` is not supported, and may protect the service")
-    matches = read_rule(options.get("rule", ""))
+    matches = parse_router_rule(options.get("rule", ""))
     settings = RouterSettings(
         (match[0] for match in matches),
         has_tls=tls != OFF,
@@ -198,7 +198,7 @@ def _add_routes(
     if is_served:
         given = backends.choose(options)
         port = _choose_port(given, backends.ports)
-        fields |= {**_translate_balancing(given, warnings), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
+        fields |= {**_translate_load_balancer(given, warnings), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
     for domain, path, is_exact in matches:
         redirects, patterns = settings.redirects[domain], tuple(settings.patterns[domain])
         route = HttpRoute(domain=domain, path=path, exact=is_exact, tls=tls, redirects=patterns)
@@ -211,11 +211,11 @@ def _add_routes(
             route = replace(route, **fields)
             details = _list_subpath_routes(route, path, settings.strip, redirects, where, result)
             result.details[where, route.key] = list(details)
-            route = _apply_strip(route, path, settings.strip, where, result)
-        _add_route(result, route, where)
+            route = _apply_prefix_stripping(route, path, settings.strip, where, result)
+        _add_or_merge_route(result, route, where)
     result.secrets |= settings.secrets
     result.notes += (Note(where, warning) for warning in dict.fromkeys(warnings))
-    if "login" in fields and (caveat := fields["login"].forward.server.caveat):
+    if "login" in fields and (caveat := fields["login"].forward.server.external_server_warning):
         result.notes.append(Note(where, caveat))
     if is_served and port is None:
         assumed = f"port {ASSUMED_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
@@ -243,8 +243,8 @@ def _choose_tls(
     names = options.get("entrypoints", "")
     if _has_tls(options) or (is_known and any(each.has_tls for each in entry_points)):
         return AUTO
-    priority = _priority(options)
-    if _redirects(options, middlewares) or all(each.redirects(priority) for each in entry_points):
+    priority = _compute_router_priority(options)
+    if _always_redirects_to_https(options, middlewares) or all(each.redirects(priority) for each in entry_points):
         return None
     return AUTO if not names or _SECURE.search(names) else OFF
 
@@ -255,12 +255,12 @@ def _has_tls(options: Options) -> bool:
     )
 
 
-def _priority(options: Options) -> int:
+def _compute_router_priority(options: Options) -> int:
     given = options.get("priority", "").strip()
     return (int(given) if re.fullmatch(r"[-+]?[0-9]{1,19}", given) else 0) or len(options.get("rule", "").encode())
 
 
-def _make_claim(
+def _make_router_claim(
     options: Options,
     entry_points: Mapping[str, EntryPoint],
     middlewares: Middlewares,
@@ -274,12 +274,16 @@ def _make_claim(
     The claim initially covers all domains and paths.
     """
     chain = {name.removesuffix("@docker"): each for name, each in expand_chain(options["middlewares"], middlewares)}
-    guards = {name for name, each in chain.items() if may_protect(each)}
-    edits = frozenset(name for name in guards if only_edits(chain[name]))
+    guards = {name for name, each in chain.items() if may_restrict_access(each)}
+    edits = frozenset(name for name in guards if only_modifies_requests(chain[name]))
     guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
     if "@" in options.get("service", "").removesuffix("@docker") and not is_routed:
         guards.add(options["service"])
-    priority, has_tls, redirects = _priority(options), _has_tls(options), _redirects(options, middlewares)
+    priority, has_tls, redirects = (
+        _compute_router_priority(options),
+        _has_tls(options),
+        _always_redirects_to_https(options, middlewares),
+    )
     lanes = {(name, has_tls or each.has_tls): each for name, each in entry_points.items()}
     return RouterClaim(
         where=where,
@@ -294,14 +298,14 @@ def _make_claim(
     )
 
 
-def _list_claims(claim: RouterClaim, rule: str, static: StaticConfig) -> list[RouterClaim]:
+def _narrow_claim_to_rule(claim: RouterClaim, rule: str, static: StaticConfig) -> list[RouterClaim]:
     """Narrow `claim` to the domains and paths that `rule` matches, overestimating if the rule is unsupported."""
     if not rule:
         # Traefik's built-in default rule matches the container name, which is not a public domain.
         return [replace(claim, priority=TOP_PRIORITY)] if static.has_default_rule else []
     return [
         replace(claim, domain=domain and ascii_domain(domain), path=path or "/", is_exact=is_exact)
-        for domain, path, is_exact in estimate_rule(rule)
+        for domain, path, is_exact in overestimate_rule_matches(rule)
     ]
 
 
@@ -317,7 +321,7 @@ def _list_tcp_claims(options: Options, static: StaticConfig, where: str) -> list
     return [RouterClaim(where=where, priority=TOP_PRIORITY, guards=frozenset({"its TCP router"}), lanes=lanes)]
 
 
-def _add_route(result: LabelTranslation, route: HttpRoute, where: str) -> None:
+def _add_or_merge_route(result: LabelTranslation, route: HttpRoute, where: str) -> None:
     """Add a router's route to `result`. An HTTP router and an HTTPS router for the same path merge into one route."""
     get_allowance().spend_tree(route)
     problem = next(route.problems(), None)
@@ -337,7 +341,7 @@ def _add_route(result: LabelTranslation, route: HttpRoute, where: str) -> None:
 # -- settings
 
 
-def _redirects(options: Options, middlewares: Middlewares) -> bool:
+def _always_redirects_to_https(options: Options, middlewares: Middlewares) -> bool:
     """Return whether the router redirects all requests to HTTPS."""
     return any(redirects_to_https(each) for _, each in expand_chain(options.get("middlewares", ""), middlewares))
 
@@ -354,7 +358,7 @@ def _list_subpath_routes(
     prefixes = [] if route.exact else list(dict.fromkeys(each for prefixes in strip for each in prefixes))
     spend(values=len(prefixes) ** 2)
     details = [
-        _apply_strip(replace(route, path=prefix.rstrip("/")), prefix, strip, where, result)
+        _apply_prefix_stripping(replace(route, path=prefix.rstrip("/")), prefix, strip, where, result)
         for prefix in prefixes
         if prefix.rstrip("/") not in ("", route.path) and route.has(prefix)
     ]
@@ -371,7 +375,7 @@ def _list_subpath_routes(
             result.notes.append(Note(where, f"ignored: its middlewares for {detail.path}: {problem[1]}"))
 
 
-def _apply_strip(
+def _apply_prefix_stripping(
     route: HttpRoute, path: str, strip: Iterable[Sequence[str]], where: str, result: LabelTranslation
 ) -> HttpRoute:
     """Apply StripPrefix middlewares to the route for `path`. Each strips the first of its prefixes that matches."""
@@ -390,10 +394,10 @@ def _apply_strip(
 def _choose_port(service: Options, ports: Iterable[int]) -> int | None:
     """Choose the port that a label names, or else the container's lowest, as Traefik does."""
     given = service.get("loadbalancer.server.port", "")
-    return int(given) if is_count(given) else min(ports, default=None)
+    return int(given) if is_unsigned_integer(given) else min(ports, default=None)
 
 
-def _translate_balancing(given: Options, warnings: list[str]) -> dict[str, Any]:
+def _translate_load_balancer(given: Options, warnings: list[str]) -> dict[str, Any]:
     """Translate a Traefik service's load balancer options into route fields. Raises NotCarried."""
     for name, value in given.items():
         if name == "loadbalancer.server.url" or not name.startswith(("loadbalancer.", "middlewares")):

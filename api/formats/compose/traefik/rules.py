@@ -24,10 +24,10 @@ Match = tuple[str | None, str, bool]
 The domain None matches any domain, and the path "" any path. Unless `is_exact`, paths with that prefix match too.
 """
 _VALUES_PER_MATCH = 10
-_EVERYTHING: Match = (None, "", False)
+_MATCH_ALL: Match = (None, "", False)
 
 
-def read_rule(rule: str) -> list[tuple[str, str, bool]]:
+def parse_router_rule(rule: str) -> list[tuple[str, str, bool]]:
     """Return the (domain, path, is_exact) triples that `rule` matches. Raises NotCarried if it is unsupported."""
     tokens = list(_tokenise(rule))
     matches = _parse_or(tokens)
@@ -41,13 +41,13 @@ def read_rule(rule: str) -> list[tuple[str, str, bool]]:
     return found
 
 
-def estimate_rule(rule: str) -> list[Match]:
+def overestimate_rule_matches(rule: str) -> list[Match]:
     """Return the requests that `rule` matches, or a superset of them if the rule is not fully supported."""
     try:
         matches = _parse_or(list(_tokenise(rule, is_strict=False)))
     except NotCarried:
-        return [_EVERYTHING]
-    return matches or [_EVERYTHING]
+        return [_MATCH_ALL]
+    return matches or [_MATCH_ALL]
 
 
 def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match]]:
@@ -77,7 +77,7 @@ def _tokenise(rule: str, *, is_strict: bool = True) -> Iterator[str | list[Match
             case "path" | "pathprefix":
                 yield [(None, text, function.lower() == "path") for text in texts]
             case _ if not is_strict:
-                yield [_EVERYTHING]
+                yield [_MATCH_ALL]
             case _:
                 raise NotCarried(f"{function}(…) in a rule is not supported")
 
@@ -95,7 +95,7 @@ def _parse_and(tokens: list[str | list[Match]], depth: int) -> list[Match]:
     while tokens and tokens[0] == "&&":
         tokens.pop(0)
         others = _parse_operand(tokens, depth)
-        size = len(others) * _measure(matches) + len(matches) * _measure(others)
+        size = len(others) * _count_match_characters(matches) + len(matches) * _count_match_characters(others)
         spend(size=size, values=_VALUES_PER_MATCH * len(matches) * len(others))
         matches = [both for one in matches for other in others if (both := _intersect_matches(one, other)) is not None]
     return matches
@@ -108,14 +108,14 @@ def _parse_operand(tokens: list[str | list[Match]], depth: int) -> list[Match]:
         return token
     if token == "!":
         _parse_operand(tokens, depth + 1)
-        return [_EVERYTHING]
+        return [_MATCH_ALL]
     matches = _parse_or(tokens, depth + 1) if token == "(" else []
     if token != "(" or not tokens or tokens.pop(0) != ")":
         raise NotCarried("the rule is not complete")
     return matches
 
 
-def _measure(matches: list[Match]) -> int:
+def _count_match_characters(matches: list[Match]) -> int:
     return sum(len(domain or "") + len(path) for domain, path, _ in matches)
 
 

@@ -20,8 +20,8 @@ from api.formats import bounded_toml
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik.service_detection import runs_traefik
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion import limit_document, spend
-from consensus.model.quantity import is_count
+from consensus.model.expansion import limit_document_expansion, spend
+from consensus.model.quantity import is_unsigned_integer
 
 TRUE = ("true", "t", "1", "")
 FALSE = ("false", "f", "0")
@@ -118,7 +118,9 @@ def read_static_config(service: ComposeService, contents: Mapping[str, ComposeCo
     }
     exposes = all(value.lower() in TRUE for name, value in options.items() if name.endswith(".exposedbydefault"))
     if not entry_points:
-        entry_points = dict.fromkeys(("http", "web"), EntryPoint(is_public=_is_public(":80", service)))
+        entry_points = dict.fromkeys(
+            ("http", "web"), EntryPoint(is_public=_is_published_on_all_addresses(":80", service))
+        )
     return StaticConfig(exposes, entry_points, any(name.endswith(".defaultrule") for name in options))
 
 
@@ -130,9 +132,9 @@ def _read_entry_point(
     priority = None
     if any(option.startswith("http.redirections.") for option in own):
         given = own.get("http.redirections.entrypoint.priority", "")
-        priority = int(given) if is_count(given) else _REDIRECT_PRIORITY
+        priority = int(given) if is_unsigned_integer(given) else _REDIRECT_PRIORITY
     return EntryPoint(
-        is_public=_is_public(own.get("address", ""), service),
+        is_public=_is_published_on_all_addresses(own.get("address", ""), service),
         is_default=is_default,
         middlewares=own.get("http.middlewares", ""),
         has_tls=any(each.startswith("http.tls.") for each in own) or own.get("http.tls", "0").lower() not in FALSE,
@@ -140,7 +142,7 @@ def _read_entry_point(
     )
 
 
-def _is_public(address: str, service: ComposeService) -> bool:
+def _is_published_on_all_addresses(address: str, service: ComposeService) -> bool:
     host, _, port = address.removesuffix("/tcp").rpartition(":")
     public = (each for each in service.ports if (each.host_ip or "") in _ANY_ADDRESS)
     published = (str(each.target) for each in public if each.protocol == "tcp")
@@ -177,13 +179,13 @@ def _read_file(
             raise ValueError(f"its configuration in {path} is not a part of the project")
         try:
             text = content.content
-            with limit_document("aliases"):
+            with limit_document_expansion("aliases"):
                 tree = (
                     bounded_toml.load(text)
                     if path.endswith(".toml")
                     else bounded_yaml.load(text, bounded_yaml.FastLoader)
                 )
-            return _flatten(tree or {})
+            return _flatten_to_dotted_options(tree or {})
         except (ValueError, yaml.YAMLError, RecursionError) as error:
             raise ValueError(f"{path} cannot be read: {error}") from None
     if named:
@@ -191,7 +193,7 @@ def _read_file(
     return None
 
 
-def _flatten(tree: Any) -> dict[str, str]:
+def _flatten_to_dotted_options(tree: Any) -> dict[str, str]:
     """Flatten a configuration tree into dotted option names, as in flags. List values are joined by commas."""
     found: dict[str, list[str]] = {}
     waiting = [("", tree)]

@@ -31,7 +31,7 @@ class Unreadable(ValueError):
     """The pattern uses unsupported syntax, or its result depends on the suffix that `ANY_SUFFIX` stands for."""
 
 
-class _Item(Struct, frozen=True):
+class _PatternElement(Struct, frozen=True):
     """One element of a parsed pattern.
 
     It is a character in `ranges`, a run of any number of such characters, an anchor, or a parenthesis of group
@@ -51,8 +51,8 @@ class _Item(Struct, frozen=True):
         return any(low <= character <= high for low, high in self.ranges) is not self.is_negated
 
 
-_Branch = tuple[_Item, ...]
-_Marks = tuple[tuple[int, int], ...]
+_Branch = tuple[_PatternElement, ...]
+_GroupBoundaries = tuple[tuple[int, int], ...]
 
 
 class UrlPattern:
@@ -75,7 +75,7 @@ class UrlPattern:
             for start in range(len(url.removesuffix(ANY_SUFFIX))):
                 for branch in self._branches:
                     if (found := self._match(branch, url, start, ())) is not None:
-                        return url[:start] + _expand(replacement, url, start, *found) + url[found[0] :]
+                        return url[:start] + _expand_group_references(replacement, url, start, *found) + url[found[0] :]
         finally:
             spend(values=self._steps // 100)
         if url.endswith(ANY_SUFFIX) and not all(map(_matches_only_at_start, self._branches)):
@@ -108,7 +108,7 @@ class UrlPattern:
             if token[0] == "|":
                 done, branches = done + branches, [()]
                 continue
-            options = self._parse_part(token, depth)
+            options = self._parse_atom_or_group(token, depth)
             if self._tokens and self._tokens[0][0] == "?" and not token["run"]:
                 self._tokens.pop(0)
                 options.append(())
@@ -117,13 +117,13 @@ class UrlPattern:
                 raise Unreadable("its pattern has too many alternatives")
         return done + branches
 
-    def _parse_part(self, token: re.Match[str], depth: int) -> list[_Branch]:
+    def _parse_atom_or_group(self, token: re.Match[str], depth: int) -> list[_Branch]:
         if token["atom"]:
             one = _read_atom(token["atom"])
-            run = _Item("run", one.ranges, one.is_negated)
+            run = _PatternElement("run", one.ranges, one.is_negated)
             return [(run,) if token["run"] == "*" else (one, run) if token["run"] else (one,)]
         if token[0] in "^$":
-            return [(_Item("^" if token[0] == "^" else "$"),)]
+            return [(_PatternElement("^" if token[0] == "^" else "$"),)]
         number = self._groups = self._groups + (token[0] == "(")
         inner = self._parse(depth + 1)
         if token[0] == "?" or not self._tokens:
@@ -131,9 +131,11 @@ class UrlPattern:
         self._tokens.pop(0)
         if token[0] != "(":
             return inner
-        return [(_Item("(", number=number), *branch, _Item(")", number=number)) for branch in inner]
+        return [(_PatternElement("(", number=number), *branch, _PatternElement(")", number=number)) for branch in inner]
 
-    def _match(self, items: Sequence[_Item], url: str, at: int, marks: _Marks) -> tuple[int, _Marks] | None:
+    def _match(
+        self, items: Sequence[_PatternElement], url: str, at: int, marks: _GroupBoundaries
+    ) -> tuple[int, _GroupBoundaries] | None:
         """Match `items` at position `at`, and return the match's end and the group boundaries, or None."""
         for i, item in enumerate(items):
             self._steps += 1
@@ -145,7 +147,7 @@ class UrlPattern:
                 if at:
                     return None
             elif item.kind == "run":
-                return self._match_run(item, items[i + 1 :], url, at, marks)
+                return self._match_repetition(item, items[i + 1 :], url, at, marks)
             elif url[at:] == ANY_SUFFIX:
                 # `/(.+)` is treated as `/(.*)`.
                 if not (item.is_dot and items[i + 1 : i + 2] and items[i + 1].kind == "run" and items[i + 1].is_dot):
@@ -159,9 +161,9 @@ class UrlPattern:
                 return None
         return at, marks
 
-    def _match_run(
-        self, run: _Item, rest: Sequence[_Item], url: str, at: int, marks: _Marks
-    ) -> tuple[int, _Marks] | None:
+    def _match_repetition(
+        self, run: _PatternElement, rest: Sequence[_PatternElement], url: str, at: int, marks: _GroupBoundaries
+    ) -> tuple[int, _GroupBoundaries] | None:
         end = at
         while end < len(url) and run.accepts(url[end]) and url[end] != ANY_SUFFIX:
             end += 1
@@ -174,20 +176,20 @@ class UrlPattern:
         return next(filter(None, found), None)
 
 
-def _read_atom(text: str) -> _Item:
+def _read_atom(text: str) -> _PatternElement:
     if text == ".":
-        return _Item("one", is_negated=True)
+        return _PatternElement("one", is_negated=True)
     is_negated = text.startswith("[^")
     inner = text[1 + is_negated : -1] if text[0] == "[" else text
-    return _Item("one", tuple(_list_ranges(inner)), is_negated)
+    return _PatternElement("one", tuple(_list_character_ranges(inner)), is_negated)
 
 
-def _list_ranges(text: str) -> Iterator[tuple[str, str]]:
+def _list_character_ranges(text: str) -> Iterator[tuple[str, str]]:
     for low, high in _RANGE.findall(text):
         yield from _CLASSES.get(low, [(low[-1], high or low[-1])])
 
 
-def _get_literal(item: _Item) -> str:
+def _get_literal(item: _PatternElement) -> str:
     """Return the literal character that `item` matches, or `ANY_SUFFIX` if it matches several.
 
     A dot counts as literal, because authors rarely escape dots.
@@ -204,7 +206,7 @@ def _matches_only_at_start(branch: _Branch) -> bool:
     return bool(items) and (items[0].kind == "^" or "".join(map(_get_literal, items[:4])) == "http")
 
 
-def _expand(replacement: str, url: str, start: int, end: int, marks: _Marks) -> str:
+def _expand_group_references(replacement: str, url: str, start: int, end: int, marks: _GroupBoundaries) -> str:
     """Substitute groups into `replacement`. As in Go, `$1x` names the group `1x`, and an unknown group is empty."""
 
     def fill(reference: re.Match[str]) -> str:

@@ -10,37 +10,39 @@ import re
 from collections.abc import Callable
 from typing import Any, Literal
 
-Kind = Literal["typed", "text", "file", "json", "literal"]
+AssignmentKind = Literal["typed", "text", "file", "json", "literal"]
 """The type of assignment, corresponding to --set, --set-string, --set-file, --set-json and --set-literal."""
 Read = Callable[[str], str]
 MAX_LIST_INDEX = 65536
-_WHOLE = re.compile(r"0|[+-]?[1-9][0-9]*")
+_INTEGER = re.compile(r"0|[+-]?[1-9][0-9]*")
 _WORDS = {"true": True, "false": False, "null": None}
 
 
-def assign(values: dict[str, Any], text: str, kind: Kind = "typed", *, read: Read = lambda name: name) -> None:
+def apply_set_assignments(
+    values: dict[str, Any], text: str, kind: AssignmentKind = "typed", *, read: Read = lambda name: name
+) -> None:
     """Apply the assignments in `text`, such as ``a.b=1,list[0]=x``, to `values` in place. Raises ValueError.
 
     For the kind `file`, `read` is called to get a file's text.
     """
     if kind == "json" and text.lstrip().startswith("{"):
-        _merge(values, _parse_object(text))
+        _merge(values, _parse_json_object(text))
         return
     reader = _Reader(text, kind, read)
     while not reader.at_end:
         reader.read_assignment(values)
 
 
-def parse_typed(text: str) -> Any:
+def parse_typed_value(text: str) -> Any:
     """Convert `text` to a boolean, None or an integer if it spells one, and otherwise return it unchanged."""
     if text.lower() in _WORDS:
         return _WORDS[text.lower()]
-    is_number = _WHOLE.fullmatch(text) is not None and -(2**63) <= int(text) < 2**63
+    is_number = _INTEGER.fullmatch(text) is not None and -(2**63) <= int(text) < 2**63
     return int(text) if is_number else text
 
 
 class _Reader:
-    def __init__(self, text: str, kind: Kind, read: Read) -> None:
+    def __init__(self, text: str, kind: AssignmentKind, read: Read) -> None:
         self._text = text
         self._kind = kind
         self._read = read
@@ -77,7 +79,7 @@ class _Reader:
         if stop == "=":
             inside[key] = self._read_value()
         elif stop == "[":
-            inside[key] = self._read_item(inside.get(key))
+            inside[key] = self._read_indexed_assignment(inside.get(key))
         elif stop == ".":
             inner = inside.get(key)
             if inner is not None and not isinstance(inner, dict):
@@ -88,7 +90,7 @@ class _Reader:
         else:
             raise self._make_error("KEY=VALUE")
 
-    def _read_item(self, before: Any) -> list[Any]:
+    def _read_indexed_assignment(self, before: Any) -> list[Any]:
         """Parse an indexed assignment, and return a copy of the list `before` with the assignment applied.
 
         Parsing starts at the index.
@@ -103,7 +105,7 @@ class _Reader:
         if sign == "=":
             items[int(number)] = self._read_value()
         elif sign == "[":
-            items[int(number)] = self._read_item(present)
+            items[int(number)] = self._read_indexed_assignment(present)
         elif sign == ".":
             inner = present if isinstance(present, dict) else {}
             self.read_assignment(inner)
@@ -119,10 +121,10 @@ class _Reader:
             rest, self._at = self._text[self._at :], len(self._text)
             return rest
         if self._text.startswith("{", self._at):
-            return self._list()
+            return self._read_braced_list()
         return self._convert(self._read_until(",")[0])
 
-    def _list(self) -> list[Any]:
+    def _read_braced_list(self) -> list[Any]:
         self._at += 1
         items: list[Any] = []
         while True:
@@ -150,10 +152,10 @@ class _Reader:
         return value
 
     def _convert(self, text: str) -> Any:
-        return parse_typed(text) if self._kind == "typed" else self._read(text) if self._kind == "file" else text
+        return parse_typed_value(text) if self._kind == "typed" else self._read(text) if self._kind == "file" else text
 
 
-def _parse_object(text: str) -> dict[str, Any]:
+def _parse_json_object(text: str) -> dict[str, Any]:
     try:
         found = json.loads(text)
     except ValueError as error:

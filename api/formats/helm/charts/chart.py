@@ -19,7 +19,7 @@ from api.formats import go_yaml
 from api.formats.helm.charts.model import ChartError
 from api.formats.helm.charts.versions import is_version
 from consensus.model.expansion import Allowance, TooLarge
-from runtime.tar_headers import BoundedMember
+from runtime.tar_headers import SizeLimitedTarInfo
 
 MAX_BYTES = 64 * 1024 * 1024
 """The maximum unpacked size of a chart. The largest public charts have a few MiB."""
@@ -104,7 +104,7 @@ def extract_files(data: bytes, allowance: Allowance | None = None) -> dict[str, 
     files: dict[str, bytes] = {}
     allowance = allowance or _UnpackLimits().archives
     try:
-        with tarfile.open(fileobj=_decompress(data, allowance), mode="r:", tarinfo=BoundedMember) as tar:
+        with tarfile.open(fileobj=_decompress(data, allowance), mode="r:", tarinfo=SizeLimitedTarInfo) as tar:
             for entry in tar:
                 # The holes of a sparse file are not in the archive.
                 allowance.spend(size=entry.size if entry.issparse() else 0, values=_VALUES_PER_FILE)

@@ -29,7 +29,7 @@ async def add_missing_subcharts(archive: bytes, repository_at: RepositoryResolve
     """
     chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
-    wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing(chart), MAX_FETCHED + 1)))
+    wanted = await trio.to_thread.run_sync(lambda: list(islice(list_missing_dependencies(chart), MAX_FETCHED + 1)))
     if len(wanted) > MAX_FETCHED:
         raise ChartError(f"Chart.yaml: more than the limit of {MAX_FETCHED} dependencies are missing in charts/")
     for dependency in wanted:
@@ -37,14 +37,14 @@ async def add_missing_subcharts(archive: bytes, repository_at: RepositoryResolve
         place = str(dependency.get("repository") or "")
         repository = None if place.startswith("file:") else repository_at(place)
         if repository is None:
-            raise ChartError(_make_advice(name, place))
+            raise ChartError(_describe_missing_subchart(name, place))
         fetched[f"{name}-{version.strip('^~>=< ') or 'newest'}"] = await fetch(repository, name, version)
         if sum(map(len, fetched.values())) > MAX_BYTES:
             raise ChartError(f"the chart's dependencies have more than the limit of {MAX_BYTES >> 20} MiB")
     return await trio.to_thread.run_sync(_add_subcharts, archive, fetched) if fetched else archive
 
 
-def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
+def list_missing_dependencies(chart: Chart) -> Iterator[Mapping[str, Any]]:
     """Yield the listed dependencies that are not in ``charts/``, each version once."""
     listed = {(each["name"], str(each.get("version") or "")): each for each in chart.dependencies}
     names = Counter(name for name, _ in listed)
@@ -55,7 +55,7 @@ def list_missing(chart: Chart) -> Iterator[Mapping[str, Any]]:
             yield dependency
 
 
-def _make_advice(name: str, place: str) -> str:
+def _describe_missing_subchart(name: str, place: str) -> str:
     listed = f"Chart.yaml lists the chart {name!r}, which is missing in charts/"
     if place.startswith(("@", "alias:")):
         repository = place.removeprefix("@").removeprefix("alias:")

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from api.formats.helm.charts.chart import make_chart
-from api.formats.helm.charts.dependencies import list_missing
+from api.formats.helm.charts.dependencies import list_missing_dependencies
 from api.formats.helm.charts.model import ChartError
 from api.formats.text_files import decode_file
 
@@ -44,14 +44,14 @@ def _add(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> Non
         tar.addfile(entry, io.BytesIO(data))
     if depth > 10:
         raise ChartError(f"{folder}: the file:// dependencies form a cycle")
-    for dependency in list_missing(make_chart(files)):
+    for dependency in list_missing_dependencies(make_chart(files)):
         place = str(dependency.get("repository") or "")
         other = folder / place.removeprefix("file://")
         if place.startswith("file://") and (other / "Chart.yaml").is_file():
             _add(tar, other.resolve(), f"{prefix}/charts/{dependency['name']}", depth + 1)
 
 
-class _Rule(Struct, frozen=True):
+class _IgnoreRule(Struct, frozen=True):
     """A line of ``.helmignore``. If `for_path`, the pattern matches the whole path rather than the base name."""
 
     pattern: str
@@ -65,10 +65,10 @@ class _Rule(Struct, frozen=True):
         return fits and (is_folder or not self.for_folders)
 
 
-_DEFAULT = _Rule("templates/.?*", for_path=True)
+_DEFAULT = _IgnoreRule("templates/.?*", for_path=True)
 
 
-def _parse_rules(text: str) -> list[_Rule]:
+def _parse_rules(text: str) -> list[_IgnoreRule]:
     rules = [_DEFAULT]
     for line in text.splitlines():
         pattern = line.strip()
@@ -78,7 +78,7 @@ def _parse_rules(text: str) -> list[_Rule]:
             raise ChartError(f"{_IGNORE}: ** is not supported, as in Helm: {pattern}")
         plain = pattern.removeprefix("!").removesuffix("/")
         rules.append(
-            _Rule(
+            _IgnoreRule(
                 plain.removeprefix("/"),
                 negated=pattern.startswith("!"),
                 for_folders=pattern.endswith("/"),
@@ -88,7 +88,7 @@ def _parse_rules(text: str) -> list[_Rule]:
     return rules
 
 
-def _walk(folder: Path, root: Path, rules: Sequence[_Rule]) -> Iterator[Path]:
+def _walk(folder: Path, root: Path, rules: Sequence[_IgnoreRule]) -> Iterator[Path]:
     for path in sorted(folder.iterdir()):
         is_folder = path.is_dir()
         matching = [rule for rule in rules if rule.matches(path.relative_to(root).as_posix(), is_folder=is_folder)]

@@ -15,23 +15,23 @@ from api.formats import go_yaml
 _VERB = re.compile(r"%[-+# 0]*\d*(?:\.\d+)?([a-zA-Z%])", re.ASCII)
 
 
-def _is_nothing(value: Any) -> bool:
+def _is_nil(value: Any) -> bool:
     return value is None or value is INVALID or value is UNTYPED_NIL
 
 
-def _is_same(left: Any, right: Any) -> bool:
-    if _is_nothing(left) or _is_nothing(right):
-        return _is_nothing(left) and _is_nothing(right)
+def _are_values_equal(left: Any, right: Any) -> bool:
+    if _is_nil(left) or _is_nil(right):
+        return _is_nil(left) and _is_nil(right)
     return isinstance(left, bool) is isinstance(right, bool) and bool(left == right)
 
 
 def is_equal(first: Any, *others: Any) -> bool:
     """Return whether `first` equals one of `others`."""
-    return any(_is_same(first, each) for each in others)
+    return any(_are_values_equal(first, each) for each in others)
 
 
 def is_unequal(left: Any, right: Any) -> bool:
-    return not _is_same(left, right)
+    return not _are_values_equal(left, right)
 
 
 def index(value: Any, *keys: Any) -> Any:
@@ -39,7 +39,7 @@ def index(value: Any, *keys: Any) -> Any:
     for key in keys:
         if isinstance(value, Mapping):
             value = value.get(key)
-        elif isinstance(value, Sequence) and not _is_nothing(value):
+        elif isinstance(value, Sequence) and not _is_nil(value):
             value = value[int(key)]
         else:
             return None
@@ -85,7 +85,7 @@ def parse_yaml_array(text: str) -> Any:
 
 
 def format_yaml(value: Any) -> str:
-    return go_yaml.dump(None if _is_nothing(value) else value)
+    return go_yaml.dump(None if _is_nil(value) else value)
 
 
 def printf(text: str, *values: Any) -> str:

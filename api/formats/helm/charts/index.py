@@ -21,7 +21,7 @@ _INDENTED = re.compile(rb"(\n +)[^ #\n]")
 _VERSION = re.compile(rb"""(?:- |\n)( *)version: *["']?([^"'\s]+)""")
 
 
-class _Chart(Struct, frozen=True):
+class _ChartBlock(Struct, frozen=True):
     """The unparsed block of index lines for one chart."""
 
     name: str
@@ -54,7 +54,7 @@ def _read_version(item: bytes, depth: int) -> str | None:
     return None
 
 
-def split_json_lines(index: bytes) -> bytes:
+def convert_json_index_to_lines(index: bytes) -> bytes:
     """Convert a JSON index, as `helm repo index --json` writes it, to one field per line. YAML is returned as is.
 
     Raises ChartError.
@@ -74,7 +74,7 @@ def split_json_lines(index: bytes) -> bytes:
     return b"\n".join(lines) + b"\n"
 
 
-def find_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
+def find_chart_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
     """Return the entries of `chart`, keyed by version, or {} if there is no such chart. Raises ChartError.
 
     `parse_entry` parses each of them.
@@ -82,7 +82,7 @@ def find_entries(index: bytes, chart: str) -> dict[str, bytes | dict[str, Any]]:
     top, indent = _locate_entries(index)
     heads = (indent + quote + chart.encode() + quote + b":" for quote in (b"", b'"', b"'") if indent)
     start = next((found for head in heads if (found := index.find(head, top)) >= 0), None)
-    return {} if start is None else _Chart(chart, _cut_block(index, indent, start)).items()
+    return {} if start is None else _ChartBlock(chart, _extract_chart_block(index, indent, start)).items()
 
 
 def parse_entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
@@ -93,7 +93,7 @@ def parse_entry(found: bytes | dict[str, Any]) -> dict[str, Any]:
     return item if isinstance(item, dict) else {}
 
 
-def _parse_shown_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
+def _parse_search_fields(found: bytes | dict[str, Any]) -> dict[str, Any]:
     """Parse only the fields of an entry that search results show, which makes searches twice as fast."""
     if isinstance(found, dict):
         return found
@@ -119,7 +119,7 @@ def search(index: bytes, wanted: ChartSearch) -> Iterator[ChartVersion]:
         items = chart.items()
         versions = filter_versions(items, wanted.version, devel=wanted.devel)
         for version in versions if wanted.all_versions else versions[:1]:
-            item = _parse_shown_fields(items[version])
+            item = _parse_search_fields(items[version])
             texts = (chart.name, str(item.get("description") or ""), *map(str, item.get("keywords") or ()))
             if not any(keyword in text.lower() for text in texts):
                 break
@@ -137,7 +137,7 @@ def choose_version(index: bytes, chart: str, version: str, *, devel: bool = Fals
 
     Raises ChartError, listing the available versions, if none satisfies the constraint.
     """
-    found = find_entries(index, chart)
+    found = find_chart_entries(index, chart)
     if not found:
         return None
     best = find_newest(found, version, devel=devel)
@@ -160,23 +160,23 @@ def _locate_entries(index: bytes) -> tuple[int, bytes]:
     return top, b"" if first is None else first[1]
 
 
-def _cut_block(index: bytes, indent: bytes, start: int) -> bytes:
+def _extract_chart_block(index: bytes, indent: bytes, start: int) -> bytes:
     """Return one chart's block of lines. `start` is the offset of the newline before its name."""
     # The block ends at the next key of the same depth. Its items may begin at that depth, too.
     end = re.compile(rb"^(?! )|^" + indent.strip(b"\n") + rb"(?![ #-])", re.MULTILINE).search(index, start + 2)
     return index[start + 1 : None if end is None else end.start()]
 
 
-def _list_charts(index: bytes) -> Iterator[_Chart]:
+def _list_charts(index: bytes) -> Iterator[_ChartBlock]:
     start, indent = _locate_entries(index)
     if not indent:
         return
     start = index.find(indent, start)
     while start >= 0:
-        block = _cut_block(index, indent, start)
+        block = _extract_chart_block(index, indent, start)
         name = block.partition(b":")[0].strip().strip(b"\"'")
         if name and not name.startswith(b"#"):
-            yield _Chart(name.decode(errors="replace"), block)
+            yield _ChartBlock(name.decode(errors="replace"), block)
         start += len(block)
         if not index.startswith(indent, start) or index[start + len(indent) : start + len(indent) + 1] in (b"", b" "):
             return

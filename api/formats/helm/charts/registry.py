@@ -34,12 +34,12 @@ async def fetch_from_registry(
         client = RegistryClient(http, host, repository.username, repository.password)
         path = f"{folder.strip('/')}/{name}".lstrip("/")
         if digest:
-            await _check_tag(client, path, tag or (version if is_version(version) else ""), digest)
+            await _check_tag_matches_digest(client, path, tag or (version if is_version(version) else ""), digest)
             manifest = await client.fetch_manifest(path, digest)
         elif tag:
             manifest = await client.fetch_manifest(path, _make_tag(tag))
         else:
-            manifest = await _find_version(client, path, name, version, devel=devel)
+            manifest = await _fetch_newest_manifest(client, path, name, version, devel=devel)
         layer = next((each for each in manifest.layers or () if each.media_type in _LAYERS), None)
         if layer is None:
             raise ChartError(f"repository {repository}: expected a Helm chart in {chart!r}")
@@ -54,14 +54,16 @@ async def fetch_from_registry(
         raise ChartError(f"repository {repository} {error}") from None
 
 
-async def _check_tag(client: RegistryClient, path: str, tag: str, digest: str) -> None:
+async def _check_tag_matches_digest(client: RegistryClient, path: str, tag: str, digest: str) -> None:
     """Raise ChartError if `tag` points to a different digest. As in Helm, the tag need not exist."""
     with suppress(NotInRegistry):
         if tag and (found := await client.resolve(path, _make_tag(tag))) not in (None, digest):
             raise ChartError(f"version {tag} has the digest {found}, not {digest}")
 
 
-async def _find_version(client: RegistryClient, path: str, name: str, version: str, *, devel: bool) -> Manifest:
+async def _fetch_newest_manifest(
+    client: RegistryClient, path: str, name: str, version: str, *, devel: bool
+) -> Manifest:
     """Return the manifest of the newest version that meets the constraint `version`."""
     is_exact = is_version(version)
     if is_exact:

@@ -22,7 +22,7 @@ from api.formats import go_yaml
 from api.formats.helm.charts.chart import Chart, Values, parse_yaml
 from api.formats.helm.charts.functions import FUNCTIONS
 from api.formats.helm.charts.model import ChartError
-from api.formats.helm.charts.schema import check
+from api.formats.helm.charts.schema import validate_values
 from api.formats.helm.charts.values import prepare_values
 
 KUBERNETES_VERSION = "1.34"
@@ -45,7 +45,7 @@ class Release(Struct, frozen=True, kw_only=True):
     is_upgrade: bool = False
 
 
-class Rendered(Struct, frozen=True, kw_only=True):
+class RenderResult(Struct, frozen=True, kw_only=True):
     """The result of rendering: the objects in file order, each object's template, and the notes for the user."""
 
     objects: list[dict[str, Any]]
@@ -70,7 +70,7 @@ class Files(dict[str, bytes]):
         return self.Get(name).splitlines()
 
     def Glob(self, pattern: str) -> Files:
-        return Files({name: data for name, data in sorted(self.items()) if _matches(name, pattern)})
+        return Files({name: data for name, data in sorted(self.items()) if _matches_go_glob(name, pattern)})
 
     def AsConfig(self) -> str:
         return _format_yaml({posixpath.basename(name): self.Get(name) for name in self})
@@ -86,7 +86,7 @@ def render(
     *,
     lookup: Lookup = lambda *_: {},
     checks_values: bool = True,
-) -> Rendered:
+) -> RenderResult:
     """Render `chart` to Kubernetes objects.
 
     Args:
@@ -99,7 +99,7 @@ def render(
     """
     chart, values = prepare_values(chart, values)
     if checks_values:
-        check(chart, values)
+        validate_values(chart, values)
     sources: dict[str, str] = {}
     contexts: dict[str, Any] = {}
     common = {
@@ -113,7 +113,7 @@ def render(
         },
         "Capabilities": _make_capabilities(),
     }
-    _collect(chart, values, chart.name, common, sources, contexts, is_root=True)
+    _collect_templates(chart, values, chart.name, common, sources, contexts, is_root=True)
     try:
         engine = HelmTemplateEngine(sources, lookup=lookup, custom_functions=FUNCTIONS) if sources else None
         texts = {} if engine is None else engine.render(contexts)
@@ -126,10 +126,10 @@ def render(
         if not name.endswith("/NOTES.txt")
         for each in _parse_objects(name, text)
     ]
-    return Rendered(objects=[each for _, each in found], sources=[name for name, _ in found], notes=notes.strip())
+    return RenderResult(objects=[each for _, each in found], sources=[name for name, _ in found], notes=notes.strip())
 
 
-def _collect(
+def _collect_templates(
     chart: Chart,
     values: Values,
     path: str,
@@ -151,13 +151,13 @@ def _collect(
         "Subcharts": {},
     }
     for each in chart.subcharts:
-        inner = _collect(
+        inner = _collect_templates(
             each, values.get(each.name, {}), f"{path}/charts/{each.name}", common, sources, contexts, is_root=False
         )
         context["Subcharts"][each.name] = inner
     for name, text in chart.templates.items():
         full = f"{path}/{name}"
-        sources[full] = _insert_spaces(text)
+        sources[full] = _normalize_template_syntax(text)
         if not (posixpath.basename(name).startswith("_") or chart.is_library):
             contexts[full] = {**context, "Template": {"Name": full, "BasePath": f"{path}/templates"}}
     return context
@@ -169,7 +169,7 @@ _WORD = re.compile(r"""("(?:\\.|[^"\\])*"|`[^`]*`)|(?<![\w.$])([a-z]\w*)(?=\.[A-
 _KEYWORDS = ("if", "range", "with", "template", "block", "break", "continue", "define", "else", "end")
 
 
-def _insert_spaces(text: str) -> str:
+def _normalize_template_syntax(text: str) -> str:
     """Rewrite ``range.Values`` as ``range .Values``, and ``merge.Values`` as ``(merge).Values``.
 
     Go accepts both forms, and public charts contain them by mistake. `.Values.AsMap` is also replaced, since it is the
@@ -214,7 +214,7 @@ def _parse_objects(name: str, text: str) -> Iterator[dict[str, Any]]:
             yield document
 
 
-def _matches(name: str, pattern: str) -> bool:
+def _matches_go_glob(name: str, pattern: str) -> bool:
     """Match a path as Go's glob does: ``*`` does not cross a slash, but ``**`` does."""
     if "**" in pattern:
         return fnmatch.fnmatchcase(name, pattern.replace("**", "*"))

@@ -100,11 +100,11 @@ class RepositoryClient:
             return response
 
     @property
-    def _basic(self) -> dict[str, str]:
+    def _basic_auth_headers(self) -> dict[str, str]:
         username, password = self._repository.username, self._repository.password
         return {} if username is None else {"Authorization": basic_authorization(username, password)}
 
-    def _check(self, response: httpx2.Response, url: str) -> bytes:
+    def _get_body_or_raise(self, response: httpx2.Response, url: str) -> bytes:
         if response.status_code in (401, 403):
             raise ChartError(f"repository {self._repository} refused the credentials ({response.status_code})")
         if not response.is_success:
@@ -112,12 +112,12 @@ class RepositoryClient:
         return response.content
 
     async def download(self, url: str) -> bytes:
-        return self._check(await self._get(url, self._basic), url)
+        return self._get_body_or_raise(await self._get(url, self._basic_auth_headers), url)
 
     async def index(self) -> bytes:
         url = f"{self._repository.url.rstrip('/')}/index.yaml"
-        data = self._check(await self._get(url, self._basic), url)
-        return await trio.to_thread.run_sync(index.split_json_lines, data)
+        data = self._get_body_or_raise(await self._get(url, self._basic_auth_headers), url)
+        return await trio.to_thread.run_sync(index.convert_json_index_to_lines, data)
 
     async def fetch_from_index(self, chart: str, version: str, *, devel: bool = False) -> bytes:
         base = f"{self._repository.url.rstrip('/')}/"
@@ -136,7 +136,7 @@ class RepositoryClient:
             return await self.fetch_from_registry(other, name, "" if ":" in name else chosen)
         # Do not send the credentials if the chart is on another host, or its URL drops TLS.
         same = urlsplit(url)[:2] in (urlsplit(base)[:2], ("https", urlsplit(base).netloc))
-        return self._check(await self._get(url, self._basic if same else {}), url)
+        return self._get_body_or_raise(await self._get(url, self._basic_auth_headers if same else {}), url)
 
     async def fetch_from_registry(
         self, repository: ChartRepository, chart: str, version: str, *, devel: bool = False

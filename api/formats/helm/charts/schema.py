@@ -20,7 +20,7 @@ from api.formats.helm.charts.model import ChartError
 _MAX_REPORTED_ERRORS = 10
 
 
-def check(chart: Chart, values: Mapping[str, Any]) -> None:
+def validate_values(chart: Chart, values: Mapping[str, Any]) -> None:
     """Validate values against the schemas of a chart and its subcharts. Raises ChartError with up to 10 errors."""
     faults = list(_find_schema_errors(chart, values, ""))
     if faults:

@@ -28,21 +28,23 @@ def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Value
     missing = sorted(listed - {each.name for each in chart.subcharts})
     if missing:
         raise ChartError(f"Chart.yaml lists charts that are missing in charts/: {', '.join(missing)}")
-    chart = _drop_disabled(chart, _merge_with_defaults(chart, given, keep_none=False), _get_table(given, "tags"))
-    chart = _apply_imports(chart)
+    chart = _drop_disabled_subcharts(
+        chart, _merge_with_defaults(chart, given, keep_none=False), _get_nested_mapping(given, "tags")
+    )
+    chart = _apply_import_values(chart)
     return chart, _merge_with_defaults(chart, given, keep_none=False)
 
 
-def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, Any]) -> Chart:
+def _drop_disabled_subcharts(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, Any]) -> Chart:
     """Return `chart` without the subcharts that a condition or a tag disables.
 
     A subchart that has an alias is renamed to it.
     """
     if not chart.dependencies:
         return chart
-    tags = {**_get_table(values, "tags"), **tags}
+    tags = {**_get_nested_mapping(values, "tags"), **tags}
     enabled = [each for each in chart.dependencies if _is_enabled(each, values, tags)]
-    disabled = {_get_name(each) for each in chart.dependencies if each not in enabled}
+    disabled = {_get_alias_or_name(each) for each in chart.dependencies if each not in enabled}
     # As in Helm, a subchart whose version does not match the listed one is rendered under its own name.
     subcharts = [
         each
@@ -53,15 +55,17 @@ def _drop_disabled(chart: Chart, values: Mapping[str, Any], tags: Mapping[str, A
     for dependency in enabled:
         found = next((each for each in chart.subcharts if matches_dependency(dependency, each)), None)
         if found is not None:
-            subcharts.append(replace(found, metadata={**found.metadata, "name": _get_name(dependency)}))
+            subcharts.append(replace(found, metadata={**found.metadata, "name": _get_alias_or_name(dependency)}))
     subcharts = [
-        _drop_disabled(each, _merge_with_defaults(each, _get_table(values, each.name), keep_none=False), tags)
+        _drop_disabled_subcharts(
+            each, _merge_with_defaults(each, _get_nested_mapping(values, each.name), keep_none=False), tags
+        )
         for each in subcharts
     ]
     return replace(chart, subcharts=tuple(subcharts))
 
 
-def _get_name(dependency: Mapping[str, Any]) -> str:
+def _get_alias_or_name(dependency: Mapping[str, Any]) -> str:
     return str(dependency.get("alias") or dependency["name"])
 
 
@@ -77,26 +81,26 @@ def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: 
     The first condition that resolves to a boolean decides. Otherwise the tags decide, and one true tag is enough.
     """
     for condition in str(dependency.get("condition") or "").split(","):
-        value = _look_up(values, condition.strip()) if condition.strip() else None
+        value = _look_up_dotted_path(values, condition.strip()) if condition.strip() else None
         if isinstance(value, bool):
             return value
     chosen = [tags[tag] for tag in dependency.get("tags") or () if isinstance(tags.get(tag), bool)]
     return any(chosen) if chosen else True
 
 
-def _apply_imports(chart: Chart) -> Chart:
+def _apply_import_values(chart: Chart) -> Chart:
     """Add the values that `chart` imports from its subcharts (`import-values`) to its defaults."""
-    chart = replace(chart, subcharts=tuple(map(_apply_imports, chart.subcharts)))
+    chart = replace(chart, subcharts=tuple(map(_apply_import_values, chart.subcharts)))
     if not any(dependency.get("import-values") for dependency in chart.dependencies):
         return chart
     defaults = _merge_with_defaults(chart, {}, keep_none=True)
     imported: Values = {}
     for dependency in chart.dependencies:
-        values = _get_table(defaults, _get_name(dependency))
+        values = _get_nested_mapping(defaults, _get_alias_or_name(dependency))
         for source, target in _list_imports(dependency):
-            found = _look_up(values, source)
+            found = _look_up_dotted_path(values, source)
             if isinstance(found, Mapping):
-                imported = _merge(imported, _nest(target, dict(found)), keep_none=True)
+                imported = _merge(imported, _nest_under_path(target, dict(found)), keep_none=True)
     return replace(chart, values=_merge(defaults, imported, keep_none=True))
 
 
@@ -129,7 +133,7 @@ def _merge_with_defaults(chart: Chart, given: Mapping[str, Any], *, keep_none: b
         own = values.get(each.name, {})
         if not isinstance(own, Mapping):
             raise ChartError(f"values: {each.name}: expected a mapping, the values of the subchart, got {own!r}")
-        shared = _inherit_globals(_get_table(values, GLOBAL), _get_table(own, GLOBAL))
+        shared = _inherit_globals(_get_nested_mapping(values, GLOBAL), _get_nested_mapping(own, GLOBAL))
         values[each.name] = _merge_with_defaults(each, {**own, GLOBAL: shared}, keep_none=keep_none)
     return values
 
@@ -165,12 +169,12 @@ def _drop_none(value: Any) -> Any:
     return {key: _drop_none(item) for key, item in value.items() if item is not None}
 
 
-def _get_table(values: Mapping[str, Any], name: str) -> Values:
+def _get_nested_mapping(values: Mapping[str, Any], name: str) -> Values:
     value = values.get(name)
     return dict(value) if isinstance(value, Mapping) else {}
 
 
-def _look_up(values: Mapping[str, Any], path: str) -> Any:
+def _look_up_dotted_path(values: Mapping[str, Any], path: str) -> Any:
     found: Any = values
     for name in path.split("."):
         if not isinstance(found, Mapping):
@@ -179,7 +183,7 @@ def _look_up(values: Mapping[str, Any], path: str) -> Any:
     return found
 
 
-def _nest(path: str, values: Values) -> Values:
+def _nest_under_path(path: str, values: Values) -> Values:
     for name in reversed([part for part in path.split(".") if part]):
         values = {name: values}
     return values

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -28,7 +28,7 @@ def api_key() -> None:
     """Manage API keys. A key has at most the permissions of its creator."""
 
 
-add_list(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API keys (admins: all keys).")
+add_list_command(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API keys (admins: all keys).")
 
 
 @api_key.command()
@@ -49,11 +49,11 @@ def create(session: Session, name: str, role: str | None, expires_in: str | None
 @pass_session
 def delete(session: Session, key: Sequence[str]) -> None:
     """Revoke API keys by name or ID, and all keys that were created with them."""
-    ids = _resolve_ids(fetch_all_rows(session, "/auth/api-keys", "api_keys"), key)
-    run_for_each(session, ids, lambda client, key_id: client.delete(f"/auth/api-keys/{path_part(key_id)}"))
+    ids = _resolve_key_ids(fetch_all_rows(session, "/auth/api-keys", "api_keys"), key)
+    run_for_each_name(session, ids, lambda client, key_id: client.delete(f"/auth/api-keys/{path_part(key_id)}"))
 
 
-def _resolve_ids(keys: Sequence[Mapping[str, Any]], given: Sequence[str]) -> list[str]:
+def _resolve_key_ids(keys: Sequence[Mapping[str, Any]], given: Sequence[str]) -> list[str]:
     """Resolve API key names or IDs to IDs.
 
     Raises click.UsageError if several keys have the same name. Unknown values are passed through, for the API to

@@ -8,7 +8,7 @@ import click
 
 from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.session import Session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 
 _COLUMNS = {"NAME": "name", "CURRENT": "current", "SERVER": "server", "LOGGED IN": "logged_in", "PINNED": "pinned"}
 
@@ -19,7 +19,7 @@ def context() -> None:
 
 
 @context.command("ls")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List saved contexts."""
     saved = contexts.load()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.terminal.printing import show
 
 _COLUMNS = {"NAME": "name", "ROLES": "roles", "MEMBERS": "members", "CREATED": "created_at"}
@@ -16,7 +16,7 @@ def group() -> None:
     """Manage user groups. Members get the group's roles in addition to their own."""
 
 
-add_list(group, "/groups", "groups", _COLUMNS, "List groups.")
+add_list_command(group, "/groups", "groups", _COLUMNS, "List groups.")
 add_request(group, "info", "GET", "/groups/{name}", "Show a group.")
 
 

@@ -11,10 +11,16 @@ from click.core import ParameterSource
 from msgspec.structs import replace
 
 from hivemind.cli.connection import saved_contexts as contexts
-from hivemind.cli.connection.link import FINGERPRINT_VARIABLE, Link, find_pinned_link, make_login_link
-from hivemind.cli.connection.node_failover import choose_node
+from hivemind.cli.connection.link import FINGERPRINT_VARIABLE, Link, find_pinned_target, make_login_link
+from hivemind.cli.connection.node_failover import choose_reachable_node
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
+from hivemind.cli.inputs.password_input import (
+    ask_password,
+    code_option,
+    password_stdin_option,
+    prompt_two_factor_code,
+    read_password_from_stdin,
+)
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
 from hivemind.terminal.printing import show
 
@@ -63,14 +69,14 @@ def login(
     if sso and (password_stdin or ParameterSource.COMMANDLINE in (source("username"), source("password"))):
         raise click.UsageError("--sso: expected no user name and no password; the provider asks for them")
     if password_stdin:
-        password = read_password()
-    link = _choose_link(session, ca_fingerprint)
+        password = read_password_from_stdin()
+    link = _choose_login_connection(session, ca_fingerprint)
     if sso:
         # Imported lazily, because its HTTP server would slow down `whoami` and `logout`.
-        from hivemind.cli.commands.access.single_sign_on import can_open_browser, sign_on
+        from hivemind.cli.commands.access.single_sign_on import can_open_browser, run_sso_login
 
         has_browser = not no_browser and can_open_browser()
-        _save(session, link, name, sign_on(replace(session, given_link=link), provider, has_browser=has_browser))
+        _save(session, link, name, run_sso_login(replace(session, given_link=link), provider, has_browser=has_browser))
         return
     secret = password or ask_password("Password")
     _save(session, link, name, _request_token(replace(session, given_link=link), username, secret, code))
@@ -79,7 +85,7 @@ def login(
 def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) -> None:
     """Save the token and servers from a login response as the context `name`."""
     # Older versions do not return the list of servers.
-    contexts.log_in(name, session.server, data["token"], link.newest_ca, data.get("servers", ()) if link.ca else ())
+    contexts.save_login(name, session.server, data["token"], link.newest_ca, data.get("servers", ()) if link.ca else ())
     click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")
     if data.get("must_enrol"):
         click.echo("This cluster requires two-factor authentication: run `hivemind totp enable` first.", err=True)
@@ -93,10 +99,10 @@ def _request_token(session: Session, username: str, password: str, code: str | N
     except ApiError as error:
         if error.code != "code_required":
             raise
-    return _request_token(session, username, password, ask_code())
+    return _request_token(session, username, password, prompt_two_factor_code())
 
 
-def _choose_link(session: Session, fingerprint: str | None) -> Link:
+def _choose_login_connection(session: Session, fingerprint: str | None) -> Link:
     """Return the connection settings for logging in.
 
     If the node from the last login is unreachable, fail over to another node of the same cluster.
@@ -106,10 +112,10 @@ def _choose_link(session: Session, fingerprint: str | None) -> Link:
     except UntrustedServer:
         raise
     except ServerUnreachable:
-        pinned = find_pinned_link(session.servers) if session.fails_over and not fingerprint else None
+        pinned = find_pinned_target(session.servers) if session.fails_over and not fingerprint else None
         if pinned is None:
             raise
-        link, connection = choose_node(pinned)
+        link, connection = choose_reachable_node(pinned)
         if connection is not None:
             connection.close()
         if link is pinned:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.templates.verbs import add_list
+from hivemind.cli.templates.verbs import add_list_command
 
 _COLUMNS = {
     "NAME": "name",
@@ -21,4 +21,4 @@ def namespace() -> None:
     """Show namespaces, which scope the names of apps, jobs, services, volumes and secrets."""
 
 
-add_list(namespace, "/namespaces", "namespaces", _COLUMNS, "List the namespaces that you can access.")
+add_list_command(namespace, "/namespaces", "namespaces", _COLUMNS, "List the namespaces that you can access.")

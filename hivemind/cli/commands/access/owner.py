@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_list
+from hivemind.cli.templates.verbs import add_list_command
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 
@@ -34,7 +34,7 @@ def owner() -> None:
     """Manage the owners whose permissions pipelines, schedules, image updates, receivers and exports use."""
 
 
-add_list(owner, "/owners", "objects", _COLUMNS, "List automations and their owners.")
+add_list_command(owner, "/owners", "objects", _COLUMNS, "List automations and their owners.")
 
 
 @owner.command("set")

@@ -6,7 +6,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.terminal.printing import show
 
 _COLUMNS = {"NAME": "name", "PERMISSIONS": "permissions", "DESCRIPTION": "description"}
@@ -25,11 +25,11 @@ def role() -> None:
     """Manage roles: viewer, operator, admin, and custom roles."""
 
 
-def _format_row(role: Row) -> Row:
+def _format_role_row(role: Row) -> Row:
     return {**role, "permissions": list(map(_format_permission, role["permissions"]))}
 
 
-add_list(role, "/roles", "roles", _COLUMNS, "List roles.", row=_format_row)
+add_list_command(role, "/roles", "roles", _COLUMNS, "List roles.", row=_format_role_row)
 add_request(role, "info", "GET", "/roles/{name}", "Show a role.")
 
 

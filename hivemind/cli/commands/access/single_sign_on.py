@@ -25,7 +25,7 @@ WAIT_S = 600.0
 Query = dict[str, str]
 
 
-def sign_on(session: Session, provider: str | None, *, has_browser: bool) -> dict[str, Any]:
+def run_sso_login(session: Session, provider: str | None, *, has_browser: bool) -> dict[str, Any]:
     """Run the single sign-on flow, and return a login response like that of ``POST /auth/login``.
 
     `provider` may be None if the cluster has only one provider.

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import accept_yes, track_volumes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, track_deleted_volumes
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.readable import format_with_unit
@@ -44,7 +44,7 @@ def add_quota_options(command: Any) -> Any:
     return command
 
 
-def make_quotas(options: dict[str, str | None]) -> dict[str, Any]:
+def make_quota_fields(options: dict[str, str | None]) -> dict[str, Any]:
     """Convert the quota flags that were given to the API's request fields."""
     return {
         field: None if options[name] == "none" else _parse_number(options[name])
@@ -68,10 +68,10 @@ def _parse_labels(pairs: tuple[str, ...]) -> dict[str, str]:
 
 
 _ISOLATION = click.Choice(["soft", "network_only", "hard"])
-add_list(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you can access.")
+add_list_command(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you can access.")
 
 
-def _format_row(answer: Row) -> Row:
+def _format_tenant_details(answer: Row) -> Row:
     """Return the tenant's details with its usage and quotas merged into one table."""
     usage, quotas = answer["usage"], answer["resource_quotas"]
     rows = [
@@ -87,7 +87,7 @@ add_request(
     "GET",
     "/tenants/{tenant}",
     "Show a tenant's quotas, usage and members.",
-    readable=_format_row,
+    readable=_format_tenant_details,
 )
 
 
@@ -118,7 +118,7 @@ def create(
         "owner_id": owner,
         "description": description,
         "labels": _parse_labels(labels),
-        "resource_quotas": make_quotas(quotas),
+        "resource_quotas": make_quota_fields(quotas),
     }
     show(session.output, session.ask(lambda client: client.post("/tenants", body)))
 
@@ -143,7 +143,7 @@ def update(
     """Update the given settings of a tenant."""
     given = {"name": name, "isolation_level": isolation, "owner_id": owner, "description": description}
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
-    if changed := make_quotas(quotas):
+    if changed := make_quota_fields(quotas):
         body["resource_quotas"] = changed
     show(session.output, session.ask(lambda client: client.put(f"/tenants/{tenant_id}", body)))
 
@@ -152,14 +152,14 @@ def update(
 @click.argument("tenant_id", metavar="TENANT")
 @click.option("--cascade", is_flag=True, help="Also delete everything in its namespaces except volumes.")
 @click.option("--volumes", is_flag=True, help="With --cascade: also delete the volumes and their data.")
-@accept_yes
+@add_ignored_yes_option
 @pass_session
 def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> None:
     """Delete a tenant."""
     query = {"cascade": cascade or None, "volumes": volumes or None}
     path = f"/tenants/{path_part(tenant_id)}"
     namespaces = session.ask(lambda client: client.get(path))["namespaces"] if volumes else ()
-    report_deleted = track_volumes(session, namespaces)
+    report_deleted = track_deleted_volumes(session, namespaces)
     answer = session.ask(lambda client: client.request("DELETE", path, params=query))
     report_deleted()
     show(session.output, answer.data)

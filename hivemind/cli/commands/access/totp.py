@@ -8,7 +8,13 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.password_input import ask_code, ask_password, code_option, password_stdin_option, read_password
+from hivemind.cli.inputs.password_input import (
+    ask_password,
+    code_option,
+    password_stdin_option,
+    prompt_two_factor_code,
+    read_password_from_stdin,
+)
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client import ApiError
 from hivemind.terminal.printing import show
@@ -35,7 +41,7 @@ def enable(session: Session, password_stdin: bool) -> None:
     click.echo("Add the secret to your authenticator app.", err=True)
     while True:
         try:
-            return _confirm(session, ask_code("Code"))
+            return _confirm_enrolment(session, prompt_two_factor_code("Code"))
         except ApiError as error:
             if error.status != 403:
                 raise
@@ -47,7 +53,7 @@ def enable(session: Session, password_stdin: bool) -> None:
 @pass_session
 def confirm(session: Session, code: str) -> None:
     """Finish `totp enable` with the first code, and print the recovery codes."""
-    _confirm(session, code)
+    _confirm_enrolment(session, code)
 
 
 @totp.command()
@@ -56,8 +62,8 @@ def confirm(session: Session, code: str) -> None:
 @pass_session
 def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> None:
     """Replace your recovery codes and print the new ones."""
-    body = {"password": _get_password(password_stdin), "code": code or ask_code()}
-    _show_codes(session, session.ask(lambda client: client.post("/auth/totp/recovery-codes", body)))
+    body = {"password": _get_password(password_stdin), "code": code or prompt_two_factor_code()}
+    _show_recovery_codes(session, session.ask(lambda client: client.post("/auth/totp/recovery-codes", body)))
 
 
 @totp.command()
@@ -66,7 +72,7 @@ def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> 
 @pass_session
 def disable(session: Session, code: str | None, password_stdin: bool) -> None:
     """Disable your two-factor authentication, for example to change devices. Ends all your sessions."""
-    body = {"password": _get_password(password_stdin), "code": code or ask_code()}
+    body = {"password": _get_password(password_stdin), "code": code or prompt_two_factor_code()}
     show(session.output, session.ask(lambda client: client.post("/auth/totp/disable", body)))
 
 
@@ -80,14 +86,14 @@ add_request(
 
 
 def _get_password(from_stdin: bool) -> str:
-    return read_password() if from_stdin else ask_password("Password")
+    return read_password_from_stdin() if from_stdin else ask_password("Password")
 
 
-def _confirm(session: Session, code: str) -> None:
-    _show_codes(session, session.ask(lambda client: client.post("/auth/totp/confirm", {"code": code})))
+def _confirm_enrolment(session: Session, code: str) -> None:
+    _show_recovery_codes(session, session.ask(lambda client: client.post("/auth/totp/confirm", {"code": code})))
 
 
-def _show_codes(session: Session, answer: dict[str, Any]) -> None:
+def _show_recovery_codes(session: Session, answer: dict[str, Any]) -> None:
     if session.output != "table":
         show(session.output, answer)
         return

@@ -10,12 +10,12 @@ import click
 
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
+from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password_from_stdin
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import collect_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -28,7 +28,7 @@ def user() -> None:
     """Manage users."""
 
 
-add_list(user, "/users", "users", _COLUMNS, "List users.")
+add_list_command(user, "/users", "users", _COLUMNS, "List users.")
 add_request(user, "info", "GET", "/users/{user_id}", "Show a user.")
 
 
@@ -40,7 +40,7 @@ add_request(user, "info", "GET", "/users/{user_id}", "Show a user.")
 @pass_session
 def create(session: Session, username: str, role: str, password: str | None, password_stdin: bool) -> None:
     """Create a user."""
-    password = read_password() if password_stdin else password or _ask_new_password()
+    password = read_password_from_stdin() if password_stdin else password or _ask_new_password()
     body = {"username": username, "role": role, "password": password}
     show(session.output, session.ask(lambda client: client.post("/users", body)))
 
@@ -58,18 +58,18 @@ def delete(session: Session, user_id: Sequence[str], hand_to: str | None, yes: b
     """
 
     async def delete_one(client: AsyncRequests, name: str) -> Any:
-        if may_ask(yes=yes) and (owned := await _list_owned(client, name)):
+        if may_ask(yes=yes) and (owned := await _list_owned_automations(client, name)):
             for each in owned:
                 fate = f"passes to {hand_to}" if hand_to else "stops" if each["stops_with_owner"] else "passes to you"
                 title = "/".join(filter(None, (each["namespace"], each["name"])))
-                print_remark(f"{each['kind']} {title} {fate}")
+                print_note(f"{each['kind']} {title} {fate}")
             confirm(f"Delete {name}?" if hand_to else f"Delete {name} without --hand-to?", yes=yes)
         return await client.delete(f"/users/{path_part(name)}", hand_to=hand_to)
 
-    run_for_each(session, user_id, delete_one)
+    run_for_each_name(session, user_id, delete_one)
 
 
-async def _list_owned(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
+async def _list_owned_automations(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
     """Return the automations, such as pipelines, that a user owns or that rely on the user's permissions.
 
     The list is empty if the cluster runs an older Hivemind version without this API.
@@ -110,7 +110,7 @@ def password(session: Session, user_id: str, own: bool, keep_api_keys: bool, pas
     body: dict[str, Any] = {"keep_api_keys": True} if keep_api_keys else {}
     if own or session.ask(lambda client: client.get("/auth/me"))["user_id"] == user_id:
         body["current_password"] = ask_password("Current password")
-    body["password"] = read_password() if password_stdin else _ask_new_password()
+    body["password"] = read_password_from_stdin() if password_stdin else _ask_new_password()
     show(session.output, session.ask(lambda client: client.put(f"/users/{user_id}/password", body)))
 
 

@@ -16,7 +16,7 @@ from hivemind.settings import SETTINGS
 from hivemind.terminal.remarks import ExitCode
 
 
-def _add_settings(command: Any) -> Any:
+def _add_setting_options(command: Any) -> Any:
     for setting in reversed(SETTINGS):
         optional_value: dict[str, Any] = {"is_flag": False, "flag_value": "true"} if setting.switch else {}
         command = click.option(
@@ -32,7 +32,7 @@ def _add_settings(command: Any) -> Any:
 
 @click.command()
 @click.option("--config", type=click.Path(path_type=Path), help="YAML file with settings [HIVEMIND_CONFIG].")
-@_add_settings
+@_add_setting_options
 def daemon(config: Path | None, **flags: Any) -> None:
     """Run a node. Without --join or existing state, it creates a new cluster."""
     require_linux()

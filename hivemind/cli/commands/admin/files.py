@@ -55,7 +55,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
 
             failed = offline.back_up(data_dir, file)
             os.chmod(file, 0o600)
-            about = backup_file.describe(file)
+            about = backup_file.summarize_backup(file)
             for entry in failed[:_ENTRIES_SHOWN]:
                 click.echo(f"warning: the backup lacks one command: {entry}", err=True)
             if len(failed) > _ENTRIES_SHOWN:
@@ -66,7 +66,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
                 target.flush()
                 # Verify the file, because a proxy may end a truncated response as if it were complete.
                 try:
-                    about = backup_file.describe(Path(target.name))
+                    about = backup_file.summarize_backup(Path(target.name))
                 except ValueError as error:
                     raise ValueError(f"{file} was not written: {error}") from error
     click.echo(f"Wrote the state at index {about['index']} to {file} ({about['apps']} apps, {about['users']} users)")
@@ -114,7 +114,7 @@ def inspect(path: Path, output: str) -> None:
             show(output, node.summary)
             warn_of_failed_entries(node.failed, path)
         else:
-            show(output, backup_file.describe(path))
+            show(output, backup_file.summarize_backup(path))
 
 
 @click.command()

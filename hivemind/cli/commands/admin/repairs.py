@@ -17,7 +17,7 @@ from hivemind.cli.commands.admin.files import exit_on_file_errors, make_data_dir
 from hivemind.cli.commands.admin.linux import require_linux
 
 if TYPE_CHECKING:
-    from hivemind.recovery.repairs import Repair
+    from hivemind.recovery.repairs import RepairResult
 
 _FROM = make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node.")
 
@@ -36,11 +36,13 @@ def skip_entry(index: Sequence[int], data_dir: Path) -> None:
 
     with exit_on_file_errors():
         done = repairs.skip_entries(data_dir, index)
-    _show(done)
+    _show_repair_result(done)
     warn_of_failed_entries(done.failed, data_dir)
 
 
-def _parse_position(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[int, int] | None:
+def _parse_log_position(
+    context: click.Context, parameter: click.Parameter, value: str | None
+) -> tuple[int, int] | None:
     if value is None:
         return None
     index, _, term = value.partition(":")
@@ -53,7 +55,9 @@ def _parse_position(context: click.Context, parameter: click.Parameter, value: s
 @click.argument("table")
 @click.argument("key")
 @_FROM
-@click.option("--at", metavar="INDEX:TERM", callback=_parse_position, help="Log position printed by the first node.")
+@click.option(
+    "--at", metavar="INDEX:TERM", callback=_parse_log_position, help="Log position printed by the first node."
+)
 def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -> None:
     """Remove the row KEY of TABLE, such as `apps web`, from the state of a stopped node.
 
@@ -66,7 +70,7 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
 
     with exit_on_file_errors():
         done = repairs.drop_row(data_dir, table, key, None if at is None else repairs.Position(*at))
-    _show(done)
+    _show_repair_result(done)
     if at is None:
         words = shlex.join((table, key, "--at", str(done.position), "--from", str(data_dir)))
         click.echo(f"Before you start a daemon, run on each other node:  hivemind admin drop-row {words}")
@@ -105,7 +109,7 @@ def readmit(data_dir: Path) -> None:
     click.echo("The node may rejoin its cluster. Start its daemon.")
 
 
-def _show(done: Repair) -> None:
+def _show_repair_result(done: RepairResult) -> None:
     click.echo(done.message)
     if done.copy is not None:
         click.echo(f"The old files are in {done.copy}.")

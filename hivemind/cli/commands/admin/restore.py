@@ -103,7 +103,7 @@ def resolve_data_dir_and_name(config: Path | None, data_dir: Path | None, name: 
     return data_dir or settings.data_dir, name or settings.name
 
 
-def _generate_name() -> str:
+def _generate_node_name() -> str:
     from hivemind.config import generate_node_id
 
     return generate_node_id(socket.gethostname())
@@ -115,12 +115,12 @@ def _restore_file(
     from hivemind.recovery import backup_file, restoring
     from runtime.peers.errors import IdentityBroken, IdentityMissing
 
-    node_id = name or _generate_name()
+    node_id = name or _generate_node_name()
     try:
         done = restoring.restore(file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin)
     except (*backup_file.BACKUP_ERRORS, IdentityBroken, IdentityMissing) as error:
         fail(error)
-    _show_state(done)
+    _show_restore_summary(done)
     if key_from is None:
         click.echo(f"The secrets of cluster {done.previous_cluster} cannot be decrypted without --key-from.")
     elif done.unreadable:
@@ -158,7 +158,7 @@ def _restore_repository(
 
     async def read() -> ClusterPlan:
         repository = await Repository.unlock(given.open(), passphrase)
-        return await cluster_plan.read_plan(repository, point=point, cluster=cluster, host_paths=host_paths)
+        return await cluster_plan.plan_cluster_restore(repository, point=point, cluster=cluster, host_paths=host_paths)
 
     with exit_on_file_errors():
         try:
@@ -166,7 +166,7 @@ def _restore_repository(
             plan = run_interruptible(read)
             # Reuse the ID of a lost single node, because placement constraints and host path volumes may refer to it.
             lost = list(plan.image.state.nodes)
-            node_id = name or (lost[0] if len(lost) == 1 else _generate_name())
+            node_id = name or (lost[0] if len(lost) == 1 else _generate_node_name())
             done = restore_cluster(
                 plan,
                 data_dir,
@@ -179,22 +179,22 @@ def _restore_repository(
         except (StoreError, ServiceError, AlreadyRunning, StartupError) as error:
             fail(error)
         unset = plan.saved.settings if config is None else portable_settings.add_missing(plan.saved.settings, config)
-    _show_state(done)
+    _show_restore_summary(done)
     _show_stacks(plan)
     if unset:
         warn(f"give the daemon these settings of the lost node: {'; '.join(map(': '.join, unset.items()))}")
     return done
 
 
-def _show_state(done: RestoreSummary) -> None:
+def _show_restore_summary(done: RestoreSummary) -> None:
     from consensus.clock_steps import TOLERANCE_S
     from consensus.encoding.timestamp import format_utc
-    from consensus.model.quantity import duration_text
+    from consensus.model.quantity import format_duration
 
     counts = f"{done.apps} app{'s' * (done.apps != 1)} and {done.users} user{'s' * (done.users != 1)}"
     click.echo(f"Restored {counts} from index {done.index} as cluster {done.cluster}.")
     date, age_s = format_utc(done.date_s)[:16].replace("T", " "), time.time() - done.date_s
-    age = f"{duration_text(max(1.0, age_s))} ago"
+    age = f"{format_duration(max(1.0, age_s))} ago"
     if age_s < -TOLERANCE_S:
         age = "which is in the future: its clock was wrong, or this machine's is"
     click.echo(f"The backup is from {date} UTC, {age}. Later changes are lost, including password changes.")

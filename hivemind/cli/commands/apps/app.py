@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.apps import replicas as app_replicas
-from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
+from hivemind.cli.templates.logs import LogSource, add_log_options, print_all_logs
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.progress.diagnosis import explain_containers
 from hivemind.terminal.printing import show
@@ -59,12 +59,12 @@ def app() -> None:
     """Manage apps."""
 
 
-add_list(app, "/apps", "apps", _COLUMNS, "List apps.", row=format_ports)
+add_list_command(app, "/apps", "apps", _COLUMNS, "List apps.", row=format_ports)
 
 
 @app.command()
 @click.argument("name", **MULTIPLE_NAMES)
-@details_options
+@pass_session_with_name_output
 def info(session: Session, name: Sequence[str]) -> None:
     """Show apps, their containers, and why any do not start."""
 
@@ -80,7 +80,7 @@ def info(session: Session, name: Sequence[str]) -> None:
         problems = await explain_containers(client, name)
         return shown if not problems else {**shown, "problems": "\n".join(problems).strip()}
 
-    run_for_each(session, name, work)
+    run_for_each_name(session, name, work)
 
 
 add_request(app, "delete", "DELETE", "/apps/{name}", "Delete an app and its containers.")
@@ -109,7 +109,7 @@ def ports(session: Session, name: str, port: str | None) -> None:
 
 @app.command()
 @click.argument("name", **MULTIPLE_NAMES)
-@log_options
+@add_log_options
 def logs(session: Session, name: Sequence[str], **options: Any) -> None:
     """Show app logs, with the container's name on each line."""
     print_all_logs(session, [LogSource(("apps", each)) for each in name], **options)

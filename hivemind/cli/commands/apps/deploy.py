@@ -12,7 +12,7 @@ import click
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.commands.apps import update as app_update
-from hivemind.cli.connection.namespace_guard import confirm_replacing
+from hivemind.cli.connection.namespace_guard import confirm_cross_namespace_deploy
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.specs.app_spec import make_deploy_body
@@ -20,8 +20,8 @@ from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.spec_options import add_spec_options
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import print_warnings, show, show_result
-from hivemind.terminal.remarks import ExitCode, print_remark
+from hivemind.terminal.printing import print_sentence_or_fields, print_warnings, show
+from hivemind.terminal.remarks import ExitCode, print_note
 
 _MAX_LISTED_PORTS = 5
 _SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}
@@ -46,24 +46,24 @@ def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **
 def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
     """Deploy the app that `file` and the options of `add_spec_options` describe."""
     body = make_deploy_body(file, **options)
-    session = session.narrow_to(body)
-    if file is not None and (namespace := _find_namespace(session, body["name"])) is not None:
-        session.ask(lambda client: confirm_replacing(client, body["name"], namespace))
+    session = session.in_namespace_of_spec(body)
+    if file is not None and (namespace := _find_app_namespace(session, body["name"])) is not None:
+        session.ask(lambda client: confirm_cross_namespace_deploy(client, body["name"], namespace))
         app_update.roll_out(session, body, detach, timeout)
         return
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
         from hivemind.progress.app_progress import wait_for_replicas
-        from hivemind.progress.changes import warn_of_new_app
+        from hivemind.progress.changes import print_new_app_warnings
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
-        warn_of_new_app(session, body["name"])
-    show_result(session.output, answer, f"{body['name']} is {'starting' if detach else 'deployed'}.")
+        print_new_app_warnings(session, body["name"])
+    print_sentence_or_fields(session.output, answer, f"{body['name']} is {'starting' if detach else 'deployed'}.")
     if session.output != "table":
         return
     publishes = any(port.get("host_port") for port in body.get("ports") or ())
-    for url in list_urls(body, _find_public_server(session) if publishes else ""):
-        print_remark(f"{body['name']} is published at {url}")
+    for url in list_app_urls(body, _find_public_server(session) if publishes else ""):
+        print_note(f"{body['name']} is published at {url}")
 
 
 def _find_public_server(session: Session) -> str:
@@ -79,7 +79,7 @@ def _find_public_server(session: Session) -> str:
     return f"//{f'[{address}]' if ':' in address else address}" if address else server
 
 
-def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:
+def list_app_urls(spec: Mapping[str, Any], server: str) -> list[str]:
     """Return the URLs of an app whose spec the API has accepted.
 
     These are its domains, and its published ports on the host of `server`. Only well-known HTTP ports get an HTTP
@@ -99,7 +99,7 @@ def list_urls(spec: Mapping[str, Any], server: str) -> list[str]:
     return urls
 
 
-def _find_namespace(session: Session, name: str) -> str | None:
+def _find_app_namespace(session: Session, name: str) -> str | None:
     """Return the namespace of the app `name`, or None if there is no such app."""
     from hivemind.client import ApiError
 
@@ -123,18 +123,18 @@ def plan(session: Session, file: Path | None, **options: Any) -> None:
     For an existing app, also show the spec changes.
     """
     body = make_deploy_body(file, **options)
-    session = session.narrow_to(body)
+    session = session.in_namespace_of_spec(body)
     query = {"dry_run": True, "update": True}
     answer = session.ask(lambda client: client.request("POST", "/deploy", body=body, params=query)).data
-    if session.output == "table" and (namespace := _find_namespace(session, body["name"])) is not None:
+    if session.output == "table" and (namespace := _find_app_namespace(session, body["name"])) is not None:
         title = "app" if namespace == DEFAULT else f"app in namespace {namespace}"
-        app_update.show_changes(app_update.fetch_current_spec(session, body["name"]), title, body, "deploy")
-    _show_plan(session, body, answer)
+        app_update.print_spec_diff(app_update.fetch_current_spec(session, body["name"]), title, body, "deploy")
+    _show_placement_plan(session, body, answer)
     if any(placement["node_id"] is None for placement in answer["placements"]):
         sys.exit(ExitCode.GENERAL)
 
 
-def _show_plan(session: Session, body: dict[str, Any], answer: dict[str, Any]) -> None:
+def _show_placement_plan(session: Session, body: dict[str, Any], answer: dict[str, Any]) -> None:
     if session.output != "table":
         show(session.output, answer)
         return

@@ -11,10 +11,10 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.specs.app_spec import apply_options, get_mapping, merge
-from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.app_spec import copy_options_to_spec, get_mapping, merge_into_field
+from hivemind.cli.specs.short_forms import parse_key_value
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.verbs import add_request
 from hivemind.terminal.printing import print_warnings, show
 
@@ -41,7 +41,7 @@ def deployment() -> None:
 @deployment.command("ls")
 @click.option("--app", "app_name", help="Only deployments of this app.")
 @click.option("--status", help="Only deployments with this status.")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session, app_name: str | None, status: str | None) -> Sequence[Row]:
     """List deployments, newest first."""
     answer = session.ask(lambda client: client.get("/deployments", app_name=app_name, status=status))
@@ -72,7 +72,7 @@ def ls(session: Session, app_name: str | None, status: str | None) -> Sequence[R
 @pass_session
 def create(session: Session, file: Path | None, execute: bool, detach: bool, timeout: float, **options: Any) -> None:
     """Create a deployment from --file and the flags, which take precedence."""
-    body = _make_body(file, **options)
+    body = _make_deployment_body(file, **options)
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/deployments", body)))
     if execute:
         session.ask(lambda client: client.post(f"/deployments/{answer['id']}/execute"))
@@ -83,14 +83,16 @@ def create(session: Session, file: Path | None, execute: bool, detach: bool, tim
     show(session.output, answer)
 
 
-def _make_body(file: Path | None, *, env: Sequence[str], label: Sequence[str], **options: Any) -> dict[str, Any]:
+def _make_deployment_body(
+    file: Path | None, *, env: Sequence[str], label: Sequence[str], **options: Any
+) -> dict[str, Any]:
     body = {} if file is None else read_body(file)
     strategy = make_strategy_body(options, get_mapping(body, "strategy"))
-    apply_options(
+    copy_options_to_spec(
         body, {**options, "strategy": strategy}, ("app_name", "image", "resolve_image", "replicas", "strategy")
     )
-    merge(body, "environment", dict(parse_pair("--env", text) for text in env))
-    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
+    merge_into_field(body, "environment", dict(parse_key_value("--env", text) for text in env))
+    merge_into_field(body, "labels", dict(parse_key_value("--label", text) for text in label))
     if not body.get("app_name"):
         raise click.UsageError("APP_NAME is required (or `app_name` in the file)")
     return body

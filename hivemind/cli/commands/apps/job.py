@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.namespace_guard import change_in_namespace
+from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body, unquote_numbers
-from hivemind.cli.specs.app_spec import add_settings, apply_options, get_mapping, merge
+from hivemind.cli.specs.app_spec import apply_container_flags, copy_options_to_spec, get_mapping, merge_into_field
 from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
 from hivemind.cli.specs.env_options import ENV_OPTIONS, apply_env_flags
 from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts
-from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair
+from hivemind.cli.specs.short_forms import expand_short_forms, parse_key_value
 from hivemind.cli.specs.stack_members import warn_of_manual_change
 from hivemind.cli.specs.unset import unset_fields, unset_option
-from hivemind.cli.templates.logs import log_options, print_logs
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.logs import add_log_options, print_logs
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.progress.run_progress import get_newest_run, wait_for_run
+from hivemind.progress.run_progress import get_newest_run_id, wait_for_run
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     pass
@@ -71,7 +71,7 @@ def print_stack_jobs(output: str, stack: Mapping[str, Any]) -> None:
         show(output, jobs, _COLUMNS | messages)
 
 
-def _make_body(
+def _make_job_body(
     base: Mapping[str, Any],
     *,
     env: Sequence[str],
@@ -93,13 +93,13 @@ def _make_body(
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
     body = dict(base)
-    apply_options(body, options, _DIRECT_FIELDS)
-    merge(body, "resources", {k: v for k, v in (("cpu", cpu), ("memory", memory)) if v is not None})
+    copy_options_to_spec(body, options, _DIRECT_FIELDS)
+    merge_into_field(body, "resources", {k: v for k, v in (("cpu", cpu), ("memory", memory)) if v is not None})
     if env or env_files or env_rm:
         body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
-    merge(body, "labels", dict(parse_pair("--label", text) for text in label))
+    merge_into_field(body, "labels", dict(parse_key_value("--label", text) for text in label))
     add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
-    add_settings(body, options)
+    apply_container_flags(body, options)
     if args:
         body["args"] = list(args)
     if suspended:
@@ -158,11 +158,11 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 @pass_session
 def create(session: Session, file: Path | None, wait: bool, **options: Any) -> None:
     """Create a job. ARGS after -- are passed to the container's command."""
-    body = _make_body({} if file is None else _read_job_file(file), **options)
-    session = session.narrow_to(body)
+    body = _make_job_body({} if file is None else _read_job_file(file), **options)
+    session = session.in_namespace_of_spec(body)
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
     if body.get("schedule") and (stack := session.namespace) and str(body["image"]).startswith(f"{stack}-"):
-        print_remark(
+        print_note(
             f"note: this job keeps its image, and gets no variables of stack {stack}; `hivemind set {body['name']} -n"
             f" {stack} --extends SERVICE --schedule CRON` adds one that follows the stack"
         )
@@ -171,7 +171,7 @@ def create(session: Session, file: Path | None, wait: bool, **options: Any) -> N
         wait_for_run(session, body["name"], answer["run_id"])
 
 
-class _WithName(ContainerArgsCommand):
+class _PositionalNameCommand(ContainerArgsCommand):
     """A command whose first argument before ``--`` is the job's name, unless --name or --file is given."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -195,7 +195,7 @@ class _WithName(ContainerArgsCommand):
         return ["[OPTIONS]", "[NAME]", "[-- ARGS...]"]
 
 
-@job.command(cls=_WithName)
+@job.command(cls=_PositionalNameCommand)
 @_add_spec_options
 @unset_option
 @pass_session
@@ -209,9 +209,9 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
 
     base = _fetch_spec(session, options["name"]) if file is None else _read_job_file(file)
     unset_fields(base, unset, JobSpec, file=file)
-    body = _make_body(base, **options)
+    body = _make_job_body(base, **options)
     warn_of_manual_change(body)
-    session = session.narrow_to(body)
+    session = session.in_namespace_of_spec(body)
     answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
     show(session.output, print_warnings(session.output, answer))
 
@@ -229,7 +229,7 @@ def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:
     return spec
 
 
-add_list(job, "/jobs", "jobs", _COLUMNS, "List jobs.")
+add_list_command(job, "/jobs", "jobs", _COLUMNS, "List jobs.")
 add_request(job, "info", "GET", "/jobs/{name}", "Show a job.")
 
 
@@ -270,14 +270,14 @@ def delete(session: Session, name: str, run_id: str | None) -> None:
     """Delete a job and all its runs, or one finished run."""
     job = f"/jobs/{path_part(name)}"
     path = job if run_id is None else f"{job}/runs/{path_part(run_id)}"
-    show(session.output, session.ask(lambda client: change_in_namespace(client, job, lambda: client.delete(path))))
+    show(session.output, session.ask(lambda client: run_with_namespace_guard(client, job, lambda: client.delete(path))))
 
 
 @job.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
-@log_options
+@add_log_options
 def logs(session: Session, name: str, run_id: str | None, **options: Any) -> None:
     """Show the logs of a run (default: the newest)."""
-    chosen = run_id or get_newest_run(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
+    chosen = run_id or get_newest_run_id(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
     print_logs(session, "jobs", name, "runs", chosen, **options)

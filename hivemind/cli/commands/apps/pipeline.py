@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.link import are_local
+from hivemind.cli.connection.link import are_all_loopback_http
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.specs.app_spec import get_mapping, merge, pick_given
-from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.app_spec import get_mapping, merge_into_field, pick_given_options
+from hivemind.cli.specs.short_forms import parse_key_value
 from hivemind.cli.specs.strategy_options import STRATEGY_TYPES
-from hivemind.cli.templates.list_view import list_options
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.list_view import as_list_command
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -123,8 +123,8 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 def create(session: Session, file: Path | None, **options: Any) -> None:
     """Create a pipeline."""
     _merge_name_argument(options)
-    body = _make_body({} if file is None else read_body(file), options)
-    answer = session.narrow_to(body).run(lambda client: client.post("/cicd/pipelines", body))
+    body = _make_pipeline_body({} if file is None else read_body(file), options)
+    answer = session.in_namespace_of_spec(body).run(lambda client: client.post("/cicd/pipelines", body))
     show(session.output, print_warnings(session.output, answer))
 
 
@@ -140,9 +140,9 @@ def update(session: Session, file: Path | None, **options: Any) -> None:
         base = session.ask(lambda client: client.get(f"/cicd/pipelines/{path_part(options['name'])}"))
     else:
         raise click.UsageError("NAME is required (or `name` in the file)")
-    body = _make_body(base, options)
+    body = _make_pipeline_body(base, options)
     path = f"/cicd/pipelines/{path_part(body['name'])}"
-    show(session.output, session.narrow_to(body).run(lambda client: client.put(path, body)))
+    show(session.output, session.in_namespace_of_spec(body).run(lambda client: client.put(path, body)))
 
 
 def _merge_name_argument(options: dict[str, Any]) -> None:
@@ -156,38 +156,40 @@ def _merge_name_argument(options: dict[str, Any]) -> None:
     options["name"] = name or options["name"]
 
 
-def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+def _make_pipeline_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     """Build a pipeline's request body from `base`, with the flags taking precedence. Raises click.UsageError."""
     body = dict(base)
-    body |= pick_given(options, _DIRECT_FIELDS)
+    body |= pick_given_options(options, _DIRECT_FIELDS)
     for part, names in (
         ("build_config", ("docker_image", "build_command", "host_key")),
         ("test_config", ("test_command", "reports_path")),
     ):
-        merge(body, part, pick_given(options, names))
-    merge(body, "build_config", {name: options[name] for name in ("submodules", "lfs") if options[name] is not None})
-    merge(body, "trigger_config", {name: list(options[name]) for name in ("paths", "tags") if options[name]})
-    merge(body, "trigger_config", pick_given(options, ("schedule", "time_zone")))
+        merge_into_field(body, part, pick_given_options(options, names))
+    merge_into_field(
+        body, "build_config", {name: options[name] for name in ("submodules", "lfs") if options[name] is not None}
+    )
+    merge_into_field(body, "trigger_config", {name: list(options[name]) for name in ("paths", "tags") if options[name]})
+    merge_into_field(body, "trigger_config", pick_given_options(options, ("schedule", "time_zone")))
     if options["schedule"] == "":
         body["trigger_config"].pop("time_zone", None)
-    merge(body, "run_config", pick_given(options, ("timeout",)))
+    merge_into_field(body, "run_config", pick_given_options(options, ("timeout",)))
     status = {
         "type": options["commit_status"],
         "secret": options["status_secret"],
         "api_url": options["status_api_url"],
     }
-    merge(body, "status_config", {name: value for name, value in status.items() if value is not None})
+    merge_into_field(body, "status_config", {name: value for name, value in status.items() if value is not None})
     if options["cache"]:
-        merge(body, "cache_config", {"paths": list(options["cache"])})
+        merge_into_field(body, "cache_config", {"paths": list(options["cache"])})
     if options["build_arg"]:
         before = get_mapping(get_mapping(body, "build_config"), "build_args")
-        added = dict(parse_pair("--build-arg", text) for text in options["build_arg"])
-        merge(body, "build_config", {"build_args": {**before, **added}})
+        added = dict(parse_key_value("--build-arg", text) for text in options["build_arg"])
+        merge_into_field(body, "build_config", {"build_args": {**before, **added}})
     if options["no_deploy"]:
         body.pop("deployment_config", None)
     elif body.get("stack_config") is None or options["replicas"] is not None or options["strategy"] is not None:
         body.setdefault("deployment_config", {})
-        merge(body, "deployment_config", pick_given(options, ("replicas",)))
+        merge_into_field(body, "deployment_config", pick_given_options(options, ("replicas",)))
         if options["strategy"] is not None:
             body["deployment_config"] = _set_strategy(get_mapping(body, "deployment_config"), options["strategy"])
     if options["commit_status"] == "none":
@@ -196,8 +198,8 @@ def _make_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str,
         if not body.get(field):
             raise click.UsageError(f"{flag} is required (or `{field}` in the file)")
     return {
-        name: _drop_empty(value) if name.endswith("_config") and value else value
-        for name, value in _drop_empty(body).items()
+        name: _drop_empty_settings(value) if name.endswith("_config") and value else value
+        for name, value in _drop_empty_settings(body).items()
     }
 
 
@@ -207,12 +209,12 @@ def _set_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
     return deployment if is_same else {**deployment, "strategy": {"type": kind}}
 
 
-def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_empty_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Drop empty settings, so that passing an empty string to a flag removes that setting."""
     return {name: value for name, value in settings.items() if value not in ("", [""])}
 
 
-add_list(pipeline, "/cicd/pipelines", "pipelines", _COLUMNS, "List pipelines.")
+add_list_command(pipeline, "/cicd/pipelines", "pipelines", _COLUMNS, "List pipelines.")
 add_request(pipeline, "info", "GET", "/cicd/pipelines/{name}", "Show a pipeline.")
 add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pipeline. Its app is kept.")
 
@@ -229,23 +231,21 @@ def create_webhook(session: Session, name: str) -> dict[str, Any]:
     """Create a new webhook for a pipeline, and return the API's response with the full `url` added."""
     answer = session.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
     server = session.servers[0].rstrip("/")
-    if are_local([server]):
-        print_remark(
-            f"note: in the webhook's URL, replace {server} with the address at which git servers reach the API"
-        )
+    if are_all_loopback_http([server]):
+        print_note(f"note: in the webhook's URL, replace {server} with the address at which git servers reach the API")
     return {**answer, "url": server + answer["path"]}
 
 
-def _make_path(name: str, run_id: str = "") -> str:
+def _make_runs_path(name: str, run_id: str = "") -> str:
     return f"/cicd/pipelines/{path_part(name)}/runs{run_id and '/'}{path_part(run_id)}"
 
 
 @pipeline.command()
 @click.argument("name")
-@list_options(_RUN_COLUMNS, readable=lambda row: {**row, "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH]})
+@as_list_command(_RUN_COLUMNS, readable=lambda row: {**row, "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH]})
 def runs(session: Session, name: str) -> Any:
     """List a pipeline's runs, newest first."""
-    return fetch_all_rows(session, _make_path(name), "runs")
+    return fetch_all_rows(session, _make_runs_path(name), "runs")
 
 
 _FOLLOW = click.option("--follow", "-f", is_flag=True, help="Follow the log until the run ends, and fail if it fails.")
@@ -259,7 +259,9 @@ _FOLLOW = click.option("--follow", "-f", is_flag=True, help="Follow the log unti
 def trigger(session: Session, name: str, tag: str | None, follow: bool) -> None:
     """Start a run with the newest commit, or with the highest tag if the pipeline builds tags."""
     path = f"/cicd/pipelines/{path_part(name)}/trigger"
-    _report_run(session, name, session.ask(lambda client: client.post(path, {"tag": tag} if tag else None)), follow)
+    _show_or_follow_run(
+        session, name, session.ask(lambda client: client.post(path, {"tag": tag} if tag else None)), follow
+    )
 
 
 @pipeline.command()
@@ -269,8 +271,8 @@ def trigger(session: Session, name: str, tag: str | None, follow: bool) -> None:
 @pass_session
 def rerun(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Run the commit of an earlier run again (default: the newest run)."""
-    path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/rerun"
-    _report_run(session, name, session.ask(lambda client: client.post(path)), follow)
+    path = f"{_make_runs_path(name, run_id or _fetch_newest_run_id(session, name))}/rerun"
+    _show_or_follow_run(session, name, session.ask(lambda client: client.post(path)), follow)
 
 
 @pipeline.command()
@@ -279,11 +281,11 @@ def rerun(session: Session, name: str, run_id: str | None, follow: bool) -> None
 @pass_session
 def cancel(session: Session, name: str, run_id: str | None) -> None:
     """Cancel a run (default: the newest)."""
-    path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/cancel"
+    path = f"{_make_runs_path(name, run_id or _fetch_newest_run_id(session, name))}/cancel"
     show(session.output, session.ask(lambda client: client.post(path)))
 
 
-def _report_run(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
+def _show_or_follow_run(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
     if not follow:
         show(session.output, answer)
         return
@@ -292,11 +294,11 @@ def _report_run(session: Session, name: str, answer: dict[str, Any], follow: boo
 
 def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:
     """Print the log of a run until it ends. Raises click.ClickException unless it succeeds."""
-    print_log(session, _make_path(name, run_id), follow=True, to_stderr=to_stderr)
-    report_run(session.ask(lambda client: client.get(_make_path(name, run_id))), to_stderr=to_stderr)
+    print_log(session, _make_runs_path(name, run_id), follow=True, to_stderr=to_stderr)
+    report_run_result(session.ask(lambda client: client.get(_make_runs_path(name, run_id))), to_stderr=to_stderr)
 
 
-def report_run(run: Mapping[str, Any], *, to_stderr: bool) -> None:
+def report_run_result(run: Mapping[str, Any], *, to_stderr: bool) -> None:
     """Print the result of a run that has ended. Raises click.ClickException unless it has succeeded."""
     if run["status"] != "success":
         raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
@@ -311,15 +313,15 @@ def report_run(run: Mapping[str, Any], *, to_stderr: bool) -> None:
 @pass_session
 def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Show the log of a run (default: the newest)."""
-    chosen = run_id or _fetch_newest_run(session, name)
-    reason = print_log(session, _make_path(name, chosen), follow=follow)
+    chosen = run_id or _fetch_newest_run_id(session, name)
+    reason = print_log(session, _make_runs_path(name, chosen), follow=follow)
     if reason:
         click.echo(f"run {chosen}: {reason}", err=True)
 
 
-def _fetch_newest_run(session: Session, name: str) -> str:
+def _fetch_newest_run_id(session: Session, name: str) -> str:
     """Return the id of the newest run."""
-    newest = session.ask(lambda client: client.get(_make_path(name), limit=1))["runs"]
+    newest = session.ask(lambda client: client.get(_make_runs_path(name), limit=1))["runs"]
     if not newest:
         raise click.ClickException(f"pipeline {name!r} has no runs yet")
     return str(newest[0]["id"])

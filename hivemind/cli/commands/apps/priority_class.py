@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.verbs import add_request
 from hivemind.terminal.printing import show
 
@@ -18,7 +18,7 @@ def priority_class() -> None:
 
 
 @priority_class.command("ls")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List priority classes, highest first."""
     return list(session.ask(lambda client: client.get("/priority-classes"))["priority_classes"])

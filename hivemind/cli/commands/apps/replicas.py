@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 
@@ -30,16 +30,16 @@ _timeout = click.option(
 @pass_session
 def scale(session: Session, name: Sequence[str], detach: bool, timeout: float) -> None:
     """Set the number of replicas of apps."""
-    numbers = _parse_numbers(name)
+    numbers = _parse_replica_counts(name)
     typed = {app: f"{app}={number}" for app, number in numbers.items()}
 
     async def send(client: AsyncRequests, app: str) -> Any:
         return await _scale(client, app, numbers[app])
 
-    _resize(session, list(numbers), send, detach=detach, timeout_s=timeout, typed=typed)
+    _change_replicas_and_wait(session, list(numbers), send, detach=detach, timeout_s=timeout, typed=typed)
 
 
-def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
+def _parse_replica_counts(words: Sequence[str]) -> dict[str, int]:
     """Parse `NAME REPLICAS` or `NAME=REPLICAS...` into replica counts by app. Raises click.UsageError."""
     pairs = [words] if len(words) == 2 and "=" not in words[0] else [word.partition("=")[::2] for word in words]
     for name, number in pairs:
@@ -48,7 +48,7 @@ def _parse_numbers(words: Sequence[str]) -> dict[str, int]:
     return {name: int(number) for name, number in pairs}
 
 
-def _resize(
+def _change_replicas_and_wait(
     session: Session,
     names: Sequence[str],
     send: Callable[[AsyncRequests, str], Coroutine[Any, Any, Any]],
@@ -64,13 +64,13 @@ def _resize(
         typed: the argument that the user typed for an app, if it was not just the name.
         message: replaces the API's message in table output.
     """
-    from hivemind.cli.connection.namespace_guard import change_in_namespace
+    from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 
     changed: list[str] = []
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
-        answer = await change_in_namespace(client, path, lambda: send(client, name), typed=typed.get(name, ""))
+        answer = await run_with_namespace_guard(client, path, lambda: send(client, name), typed=typed.get(name, ""))
         changed.append(name)
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
@@ -87,7 +87,7 @@ def _resize(
                 if others is not None or send is not _stop:
                     raise
 
-    run_for_each(session, names, work, before_output=(lambda: None) if detach else wait)
+    run_for_each_name(session, names, work, before_output=(lambda: None) if detach else wait)
 
 
 def _add_name_arguments(command: Any) -> Any:
@@ -122,7 +122,9 @@ def stop(session: Session, name: Sequence[str], every: bool, have_dump: bool, de
     if have_dump and every:
         raise click.UsageError("--have-dump: expected the name of the database that you have dumped, not --all")
     send = _stop_after_dump if have_dump else _stop
-    _resize(session, _choose_apps(session, name, every), send, detach=detach, timeout_s=timeout, message="Stopped")
+    _change_replicas_and_wait(
+        session, _choose_apps(session, name, every), send, detach=detach, timeout_s=timeout, message="Stopped"
+    )
 
 
 @click.command()
@@ -132,7 +134,9 @@ def stop(session: Session, name: Sequence[str], every: bool, have_dump: bool, de
 @pass_session
 def start(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
     """Start stopped apps with their previous replica count. Also restarts exited and failed replicas."""
-    _resize(session, _choose_apps(session, name, every), _start, detach=detach, timeout_s=timeout, message="Started")
+    _change_replicas_and_wait(
+        session, _choose_apps(session, name, every), _start, detach=detach, timeout_s=timeout, message="Started"
+    )
 
 
 async def _stop(client: AsyncRequests, name: str) -> Any:
@@ -186,12 +190,12 @@ async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
 def restart(session: Session, name: Sequence[str], every: bool) -> None:
     """Replace the replicas of apps one by one."""
 
-    from hivemind.cli.connection.namespace_guard import change_in_namespace
+    from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
-        answer = await change_in_namespace(client, path, lambda: client.post("/restart", {"name": name}))
+        answer = await run_with_namespace_guard(client, path, lambda: client.post("/restart", {"name": name}))
         text = f"Its replicas are replaced one by one: `hivemind wait {session.qualify(name)}` waits for them"
         return answer if session.output != "table" else {**answer, "message": text}
 
-    run_for_each(session, _choose_apps(session, name, every), work)
+    run_for_each_name(session, _choose_apps(session, name, every), work)

@@ -12,7 +12,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.logs import parse_time_option
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
@@ -51,16 +51,16 @@ def requests(
         began_s = time.time()
         answer = await client.get(path, limit=limit, since=since, **query)
         for problem in answer["problems"]:
-            print_remark(f"The requests on {problem['node_id']} are missing: {problem['message']}")
+            print_note(f"The requests on {problem['node_id']} are missing: {problem['message']}")
         if not follow and session.output != "table":
             show(session.output, answer["requests"], {})
             return
-        shown = _print(session, answer["requests"], set())
+        shown = _print_new_requests(session, answer["requests"], set())
         while follow:
             await trio.sleep(_PAUSE_S)
             since_s, began_s = began_s - _OVERLAP_S, time.time()
             answer = await client.get(path, limit=_MAX_REQUESTS, since=f"{since_s:.3f}", **query)
-            shown = _print(session, answer["requests"], shown)
+            shown = _print_new_requests(session, answer["requests"], shown)
 
     try:
         session.run(print_all)
@@ -68,7 +68,7 @@ def requests(
         click.echo()
 
 
-def _print(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
+def _print_new_requests(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
     """Print the access log entries that are not in `shown`, and return the value of `shown` for the next poll."""
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):

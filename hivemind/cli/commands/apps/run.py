@@ -11,7 +11,7 @@ import click
 from hivemind.cli.commands.apps.deploy import deploy, deploy_app
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.app_spec import make_deploy_body
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _UNSUPPORTED_FLAG_HINTS = {
     "--annotation": "--label KEY=VALUE sets a label",
@@ -83,27 +83,29 @@ def run(
     """
     flags = {flag for each in run.params for flag in each.opts if isinstance(each, click.Option)}
     if args and args[0].partition("=")[0] in flags:
-        print_remark(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
+        print_note(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
     # kubectl has "--" between the image and the arguments.
     args = args[1:] if args[:1] == ("--",) else args
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
-            argument = session.qualify(name or _derive_name(image))
-            print_remark(f"note: with --detach, the app runs until `hivemind rm {argument}`, despite --rm")
-        deploy_app(session, file=None, image=image, args=args, name=name or _derive_name(image), **options)
+            argument = session.qualify(name or _derive_name_from_image(image))
+            print_note(f"note: with --detach, the app runs until `hivemind rm {argument}`, despite --rm")
+        deploy_app(session, file=None, image=image, args=args, name=name or _derive_name_from_image(image), **options)
         return
     from hivemind.cli.commands.apps.run_once import make_unique_name, run_once
 
     del options["detach"], options["timeout"]
-    body = make_deploy_body(None, image=image, args=args, name=name or make_unique_name(_derive_name(image)), **options)
-    sys.exit(run_once(session.narrow_to(body), body, interactive=interactive or terminal, terminal=terminal))
+    body = make_deploy_body(
+        None, image=image, args=args, name=name or make_unique_name(_derive_name_from_image(image)), **options
+    )
+    sys.exit(run_once(session.in_namespace_of_spec(body), body, interactive=interactive or terminal, terminal=terminal))
 
 
 _own = {"file", *(each.name for each in run.params)}
 run.params += [each for each in deploy.params if each.name not in _own]
 
 
-def _derive_name(image: str) -> str:
+def _derive_name_from_image(image: str) -> str:
     """Derive an app's name from its image: ``my-app`` from ``ghcr.io/team/My_app:1.2``."""
     last = image.partition("@")[0].rpartition("/")[2].partition(":")[0]
     return re.sub(r"[^a-z0-9-]+", "-", last.lower()).strip("-")

@@ -15,14 +15,14 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.specs.app_spec import drop_defaults, make_deploy_body, read_file_spec
 from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.spec_options import add_spec_options
-from hivemind.cli.specs.stack_members import find_stack, warn_of_manual_change
+from hivemind.cli.specs.stack_members import find_owning_stack, warn_of_manual_change
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
 from hivemind.cli.specs.unset import unset_fields, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
-from hivemind.deploying.older_nodes import send_with_flag
-from hivemind.terminal.printing import format_yaml, print_warnings, show, show_result
-from hivemind.terminal.remarks import print_remark
+from hivemind.deploying.older_nodes import send_with_optional_param
+from hivemind.terminal.printing import format_yaml, print_sentence_or_fields, print_warnings, show
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -106,7 +106,7 @@ def update(
     if strategy is not None:
         body["update_strategy"] = strategy
     warn_of_manual_change(body)
-    roll_out(session.narrow_to(body), body, detach, timeout, pulls=options["image"] is not None)
+    roll_out(session.in_namespace_of_spec(body), body, detach, timeout, pulls=options["image"] is not None)
 
 
 def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
@@ -126,7 +126,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     def put(**params: str) -> Any:
         return session.ask(lambda client: client.request("PUT", path, body=body, params=params)).data
 
-    answer = print_warnings(session.output, send_with_flag(put, "pull") if pulls else put())
+    answer = print_warnings(session.output, send_with_optional_param(put, "pull") if pulls else put())
     outcome = "being updated"
     if not detach:
         from hivemind.progress.deployment_progress import wait_for_deployment
@@ -139,7 +139,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
         is_unchanged = _fetch_current_revision(session, body["name"]) == before
         answer = {**answer, "message": "unchanged" if is_unchanged else message}
         outcome = "unchanged" if is_unchanged else "updated"
-    show_result(session.output, answer, f"{body['name']} is {outcome}.")
+    print_sentence_or_fields(session.output, answer, f"{body['name']} is {outcome}.")
 
 
 @click.command()
@@ -148,10 +148,10 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
 def history(session: Session, name: str) -> None:
     """List an app's revisions, newest first."""
     rows = _fetch_revisions(session, name)
-    show(session.output, [_add_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
+    show(session.output, [_add_short_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
 
 
-def _add_digest(revision: dict[str, Any]) -> dict[str, Any]:
+def _add_short_digest(revision: dict[str, Any]) -> dict[str, Any]:
     """Add the image digest to a revision, in the short form that container engines print.
 
     Older servers return no `summary` field, so the revision's `reason` is used instead.
@@ -171,24 +171,24 @@ def diff(session: Session, name: str, old: int | None, new: int | None, file: Pa
     if file is not None:
         if old is not None:
             raise click.UsageError("--file is compared with the current revision: expected no numbers")
-        show_changes(fetch_current_spec(session, name), "app", read_file_spec(file, name), str(file))
+        print_spec_diff(fetch_current_spec(session, name), "app", read_file_spec(file, name), str(file))
         return
     revisions = _fetch_revisions(session, name)
     if old is None and len(revisions) == 1:
         raise click.UsageError(f"app {name!r} has only one revision; --file compares it with a file")
     newest = revisions[0]["number"] if new is None else new
     before = newest - 1 if old is None else old
-    specs = [_add_versions(_fetch_revision(session, name, number)) for number in (before, newest)]
-    show_changes(specs[0], f"revision {before}", specs[1], f"revision {newest}")
+    specs = [_get_spec_with_versions(_fetch_revision(session, name, number)) for number in (before, newest)]
+    print_spec_diff(specs[0], f"revision {before}", specs[1], f"revision {newest}")
 
 
-def _add_versions(revision: Mapping[str, Any]) -> dict[str, Any]:
+def _get_spec_with_versions(revision: Mapping[str, Any]) -> dict[str, Any]:
     """Return the spec of a revision, with the versions of config files and secrets that its replicas get."""
     versions = {key: revision[key] for key in ("config_versions", "secret_versions") if revision.get(key)}
     return {**drop_defaults(revision["spec"]), **versions}
 
 
-def show_changes(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], new_name: str) -> None:
+def print_spec_diff(old: Mapping[str, Any], old_name: str, new: Mapping[str, Any], new_name: str) -> None:
     """Print the changes between two specs, as `diff -u` does."""
     before, after = (format_yaml(drop_defaults(spec)).splitlines() for spec in (old, new))
     for line in difflib.unified_diff(before, after, old_name, new_name, lineterm=""):
@@ -230,11 +230,11 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
         else:
             body = read_file_spec(file, name)
             warn_of_manual_change(body)
-            roll_out(session.narrow_to(body), body, detach, timeout)
+            roll_out(session.in_namespace_of_spec(body), body, detach, timeout)
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
             again = f"`hivemind app update {session.qualify(name)} --file {file}`"
-            print_remark(f"The changes are kept: {again} retries them")
+            print_note(f"The changes are kept: {again} retries them")
             raise
         file.unlink()
         raise
@@ -257,8 +257,8 @@ def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, 
 
     async def work(client: AsyncRequests) -> Any:
         app = await client.get(path)
-        if stack := find_stack(app):
-            print_remark(f"note: `hivemind rollback {stack} --stack` rolls back all services of its stack together")
+        if stack := find_owning_stack(app):
+            print_note(f"note: `hivemind rollback {stack} --stack` rolls back all services of its stack together")
         current = app["deployment_id"] if to is None else None
         if current is None:
             return await client.post(f"{path}/rollback", {"to": to})
@@ -275,4 +275,4 @@ def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, 
 
         wait_for_rollback(session, answer["id"], timeout_s)
         wait_for_replicas(session, name, timeout_s)
-    show_result(session.output, answer, f"{name} is {'being ' if detach else ''}rolled back.")
+    print_sentence_or_fields(session.output, answer, f"{name} is {'being ' if detach else ''}rolled back.")

@@ -13,11 +13,11 @@ import click
 from hivemind.cli.commands.backups import restore
 from hivemind.cli.commands.backups.options import point_option
 from hivemind.cli.commands.volumes.losses import may_ask
-from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import explain_interrupt, print_remark
+from hivemind.terminal.remarks import explain_interrupt, print_note
 from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
@@ -31,17 +31,19 @@ def roll_back_with_data(
 ) -> None:
     path, asks = f"/stacks/{path_part(stack)}/rollback-data", dry_run or may_ask(yes=yes)
     if asks:
-        plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
-        if not restore.approve(session, plan, f"{restore.describe_plan(plan)} {_describe_loss(plan)}", dry_run=dry_run):
+        plan = session.ask(lambda client: post_with_long_timeout(client, path, {**body, "dry_run": True}))
+        if not restore.approve(
+            session, plan, f"{restore.describe_restore_plan(plan)} {_describe_discarded_writes(plan)}", dry_run=dry_run
+        ):
             return
-    started = session.ask(lambda client: copy_data(client, path, dict(body)))
+    started = session.ask(lambda client: post_with_long_timeout(client, path, dict(body)))
     if not asks:
-        print_remark(escape_controls(_describe_loss(started)))
-    summary = f"Rolled back stack {stack} with its data to {restore.describe_source(started)}."
+        print_note(escape_controls(_describe_discarded_writes(started)))
+    summary = f"Rolled back stack {stack} with its data to {restore.describe_restore_source(started)}."
     restore.follow(session, started, detach=detach, summary=summary)
 
 
-def _describe_loss(row: Mapping[str, Any]) -> str:
+def _describe_discarded_writes(row: Mapping[str, Any]) -> str:
     names = ", ".join(each["name"] for each in row["volumes"])
     return (
         f"Writes to {names} since {restore.format_time(row['data_at'])} are discarded." if names else "No data changes."
@@ -67,8 +69,8 @@ def clone(
     published ports, host paths or outbound traffic, and its scheduled jobs are suspended.
     """
     body = {"target": name, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run}
-    row = session.ask(lambda client: copy_data(client, f"/stacks/{path_part(stack)}/clone", body))
-    what = f"stack {stack} as {name}, from {restore.describe_source(row)}."
+    row = session.ask(lambda client: post_with_long_timeout(client, f"/stacks/{path_part(stack)}/clone", body))
+    what = f"stack {stack} as {name}, from {restore.describe_restore_source(row)}."
     if dry_run:
         restore.approve(session, row, f"This clones {what}", dry_run=True)
         return
@@ -93,16 +95,16 @@ def verify(session: Session, stacks: Sequence[str], point: str | None, detach: b
         show(session.output, queued)
         return
     with explain_interrupt("The tests continue. `hivemind backup status` shows their results."):
-        results = session.run(lambda client: _wait(client, queued["stacks"]))
+        results = session.run(lambda client: _wait_for_restore_tests(client, queued["stacks"]))
     show(session.output, results, _COLUMNS)
     for each in results:
         if each["message"]:
-            print_remark(escape_controls(f"{each['name']}: {each['status'].replace('_', ' ')}, {each['message']}"))
+            print_note(escape_controls(f"{each['name']}: {each['status'].replace('_', ' ')}, {each['message']}"))
     if unproven := [each["name"] for each in results if each["status"] not in ("passed", "data_verified")]:
         raise click.ClickException(f"not verified: {', '.join(unproven)}")
 
 
-async def _wait(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
+async def _wait_for_restore_tests(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
     from hivemind.progress.polling import poll_until
     from hivemind.terminal.progress import show_bar
 

@@ -12,13 +12,13 @@ import click
 
 from hivemind.cli.commands.backups.options import S3_SCHEME, location_options, parse_location, point_option
 from hivemind.cli.inputs.secret_options import secret_file_option
-from hivemind.secret_files import list_passphrases
+from hivemind.secret_files import list_passphrase_candidates
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, print_note, warn
 from hivemind.terminal.terminal_text import ByteOutput
 
 if TYPE_CHECKING:
-    from hivemind.recovery.export.point import Point
+    from hivemind.recovery.export.point import ExportablePoint
     from runtime.volumes.backups.location import Location
 
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
@@ -35,7 +35,9 @@ _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "E
 @click.option("--list", "lists_files", is_flag=True, help="List the files in the recovery point.")
 @click.option("--verify", is_flag=True, help="Verify all recovery points, or only NAME and --point.")
 @click.option("--salvage", is_flag=True, help="With --to, extract a damaged backup, and list the damaged files.")
-@secret_file_option("--passphrase-file", "passphrases", list_passphrases, help="File with the backup passphrase.")
+@secret_file_option(
+    "--passphrase-file", "passphrases", list_passphrase_candidates, help="File with the backup passphrase."
+)
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
 def export(
@@ -58,7 +60,7 @@ def export(
 
     Without --to, --list or --verify, it lists the recovery points.
     """
-    from consensus.model.recovery_point import find_time_limit
+    from consensus.model.recovery_point import parse_selector_cutoff
     from hivemind.cli.commands.admin.files import exit_on_file_errors
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.export import point_selection
@@ -76,7 +78,7 @@ def export(
 
     async def work(passphrase: Passphrase) -> bool:
         if isinstance(source, Path):
-            points, problems = [await point_selection.find_in_file(source, passphrase)], list[str]()
+            points, problems = [await point_selection.open_file_as_point(source, passphrase)], list[str]()
         else:
             points, problems = await point_selection.find_points(source, passphrase, name)
         if not points:
@@ -86,21 +88,21 @@ def export(
         if destination is None and not lists_files:
             # The list has each stack's default recovery point first.
             for newest in {each.summary.name: each for each in reversed(points)}.values():
-                await _warn_of_absent(newest, math.inf)
+                await _warn_of_missing_points(newest, math.inf)
             is_good = await _show_points(point_selection.select_points(points, point), output, verify=verify)
             return is_good and not (verify and problems)
         chosen = point_selection.choose_point(points, point)
-        if (limit_s := find_time_limit(point)) is not None:
+        if (limit_s := parse_selector_cutoff(point)) is not None:
             if chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
                 warn(alternatives)
-            await _warn_of_absent(chosen, limit_s)
+            await _warn_of_missing_points(chosen, limit_s)
         if passphrases is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
         chosen.salvages = salvage
         try:
             await (chosen.list_files(_print_path) if destination is None else _extract(chosen, member, destination))
         finally:
-            _print_damage(chosen)
+            _print_damaged_files(chosen)
         if chosen.damaged_files:
             warn(SALVAGED)
         return True
@@ -113,7 +115,7 @@ def export(
             raise click.ClickException(str(error)) from error
 
 
-async def _warn_of_absent(point: Point, limit_s: float) -> None:
+async def _warn_of_missing_points(point: ExportablePoint, limit_s: float) -> None:
     for warning in await point.warn_of_absent(limit_s) if point.warn_of_absent else ():
         warn(warning)
 
@@ -131,7 +133,7 @@ def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:
     return path.resolve()
 
 
-async def _show_points(points: Sequence[Point], output: str, *, verify: bool) -> bool:
+async def _show_points(points: Sequence[ExportablePoint], output: str, *, verify: bool) -> bool:
     """Print a row for each recovery point. Return False if any fails its verification."""
     from consensus.encoding.timestamp import format_utc
     from hivemind.recovery.export.point import ExportError
@@ -153,8 +155,8 @@ async def _show_points(points: Sequence[Point], output: str, *, verify: bool) ->
                 await point.verify()
                 row |= {"status": "ok", "error": None}
             except ExportError as error:
-                _print_damage(point)
-                print_remark(f"hivemind: {error}")
+                _print_damaged_files(point)
+                print_note(f"hivemind: {error}")
                 row |= {"status": "failed", "error": str(error)}
         rows.append(row)
     columns = _COLUMNS | ({"SINCE": "since"} if any(row["since"] for row in rows) else {})
@@ -162,21 +164,21 @@ async def _show_points(points: Sequence[Point], output: str, *, verify: bool) ->
     return not any(row.get("error") for row in rows)
 
 
-def _escape(path: str) -> str:
+def _escape_file_name(path: str) -> str:
     """Escape unprintable characters in a file name, so that each file takes exactly one line."""
     return path if path.isprintable() else path.encode("unicode_escape").decode()
 
 
 def _print_path(path: str) -> None:
-    click.echo(_escape(path))
+    click.echo(_escape_file_name(path))
 
 
-def _print_damage(point: Point) -> None:
+def _print_damaged_files(point: ExportablePoint) -> None:
     for path in point.damaged_files:
-        print_remark(f"damaged: {_escape(path)}")
+        print_note(f"damaged: {_escape_file_name(path)}")
 
 
-async def _extract(point: Point, member: str | None, destination: str) -> None:
+async def _extract(point: ExportablePoint, member: str | None, destination: str) -> None:
     from hivemind.recovery.export.outputs import create_file, set_metadata
 
     remarks = []
@@ -191,4 +193,4 @@ async def _extract(point: Point, member: str | None, destination: str) -> None:
         if facts is not None:
             set_metadata(Path(destination), facts)
     for remark in (f"Exported {point.summary.point}.", *remarks):
-        print_remark(remark)
+        print_note(remark)

@@ -12,7 +12,7 @@ import click
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.secret_files import read_secret_file
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from consensus.model.backup import Target
@@ -42,7 +42,7 @@ location_options = combine_options(
 )
 
 
-class GivenLocation(NamedTuple):
+class LocationArgument(NamedTuple):
     target: Target
     secret_key: str | None = None
 
@@ -61,7 +61,7 @@ class GivenLocation(NamedTuple):
         return open_location(self.target, self.secret_key)
 
 
-def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
+def parse_location(text: str, options: Mapping[str, Any]) -> LocationArgument:
     """Parse a LOCATION argument, which is a directory or an S3 URL.
 
     `options` has the values of `location_options`. A directory does not have to exist on this machine. Raises
@@ -78,7 +78,7 @@ def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
             expected = f"{bucket} with --s3-…" if given else f"a directory or {bucket}"
             raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
         # Leave absolute POSIX paths alone. On Windows, `abspath` would add a drive letter to a node's path.
-        return GivenLocation(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
+        return LocationArgument(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
     secret_key = given.pop("secret_key", None)
     if (secret_key is None) != ("access_key_id" not in given):
         raise click.UsageError("expected both --s3-access-key-id and --s3-secret-key-file, or neither")
@@ -89,7 +89,7 @@ def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
         raise click.UsageError(f"LOCATION or --s3-…: {error}") from error
     for field, problem in S3Place.problems(target):
         raise click.UsageError(f"{'--s3-endpoint' if field == 'endpoint' else 'LOCATION'}: {problem}")
-    return GivenLocation(target, secret_key)
+    return LocationArgument(target, secret_key)
 
 
 def passphrase_option(
@@ -116,7 +116,7 @@ def _parse_point(context: click.Context, parameter: click.Parameter, text: str |
         utc = time.astimezone(UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
     except (ValueError, OverflowError, OSError) as error:
         raise click.BadParameter(str(error)) from None
-    print_remark(f"Selecting the newest recovery point at or before {utc}.")
+    print_note(f"Selecting the newest recovery point at or before {utc}.")
     return utc
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.status import CHECK_COLUMNS, describe_stack_gaps, flatten_check
+from hivemind.cli.commands.backups.status import CHECK_COLUMNS, describe_unprotected_data, flatten_repository_check
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
@@ -22,11 +22,11 @@ _RESULTS = {"STACK": "stack", "STATUS": "status", "POINT": "point", **_SIZES}
 _POINTS = {"STACK": "stack", "POINT": "id", "CREATED": "created_at", "COMPLETE": "complete", **_SIZES, **CHECK_COLUMNS}
 
 
-def _show_sized(session: Session, rows: Sequence[Mapping[str, Any]], columns: dict[str, str]) -> None:
-    from consensus.model.quantity import size_text
+def _show_rows_with_sizes(session: Session, rows: Sequence[Mapping[str, Any]], columns: dict[str, str]) -> None:
+    from consensus.model.quantity import format_size
 
     if session.output == "table":
-        rows = [{**row, "size": size_text(row["bytes"]), "added": size_text(row["added_bytes"])} for row in rows]
+        rows = [{**row, "size": format_size(row["bytes"]), "added": format_size(row["added_bytes"])} for row in rows]
     show(session.output, rows, columns)
 
 
@@ -44,11 +44,11 @@ def run(session: Session, stack: Sequence[str], detach: bool) -> None:
         show(session.output, requested)
         return
     results, errors = session.run(lambda client: wait_for_backups(client, requested["numbers"], requested["state"]))
-    _show_sized(session, results, _RESULTS)
+    _show_rows_with_sizes(session, results, _RESULTS)
     for result in results:
         if result["status"] != "failed" and result["message"]:
             warn(f"{result['stack']}: {result['message']}")
-        for gap in describe_stack_gaps(result["stack"], result.get("uncovered", ())):
+        for gap in describe_unprotected_data(result["stack"], result.get("uncovered", ())):
             warn(gap)
     if errors:
         raise click.ClickException("\n".join(errors))
@@ -70,11 +70,11 @@ def list_points(session: Session, stack: str | None) -> None:
 
     points, warnings = session.ask(fetch)
     if session.output == "table":
-        points = list(map(flatten_check, points))
+        points = list(map(flatten_repository_check, points))
         warnings += (f"{each['stack']} {each['id']}: {text}" for each in points for text in each["problems"])
     has_several = len({each["cluster_id"] for each in points}) > 1
     columns = _POINTS | ({"PINNED": "pinned"} if any(each.get("pinned") for each in points) else {})
-    _show_sized(session, points, columns | ({"CLUSTER": "cluster_id"} if has_several else {}))
+    _show_rows_with_sizes(session, points, columns | ({"CLUSTER": "cluster_id"} if has_several else {}))
     for warning in warnings:
         warn(warning)
 
@@ -90,7 +90,7 @@ def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool)
 
     async def work(client: AsyncRequests) -> None:
         for each in point:
-            show(session.output, await client.delete(_make_path(stack, each)))
+            show(session.output, await client.delete(_make_point_path(stack, each)))
 
     session.ask(work)
 
@@ -101,7 +101,7 @@ def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool)
 @pass_session
 def pin(session: Session, stack: str, point: str) -> None:
     """Keep a recovery point of STACK until it is unpinned."""
-    show(session.output, session.ask(lambda client: client.post(f"{_make_path(stack, point)}/pin")))
+    show(session.output, session.ask(lambda client: client.post(f"{_make_point_path(stack, point)}/pin")))
 
 
 @click.command()
@@ -110,8 +110,8 @@ def pin(session: Session, stack: str, point: str) -> None:
 @pass_session
 def unpin(session: Session, stack: str, point: str) -> None:
     """Let a pinned recovery point of STACK expire again."""
-    show(session.output, session.ask(lambda client: client.post(f"{_make_path(stack, point)}/unpin")))
+    show(session.output, session.ask(lambda client: client.post(f"{_make_point_path(stack, point)}/unpin")))
 
 
-def _make_path(stack: str, point: str) -> str:
+def _make_point_path(stack: str, point: str) -> str:
     return f"/backups/stacks/{path_part(stack)}/points/{path_part(point)}"

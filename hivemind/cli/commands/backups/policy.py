@@ -12,7 +12,7 @@ from hivemind.cli.commands.backups.status import describe_policy, fetch_policy
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.specs.app_spec import pick_given
+from hivemind.cli.specs.app_spec import pick_given_options
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import warn
@@ -58,9 +58,11 @@ _policy_options = combine_options(
 )
 
 
-async def _make_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
-    change = pick_given(options, ("schedule", "time_zone", "verify_schedule", "verify_budget_bytes", "keep_hours"))
-    if keep := pick_given(options, _PERIODS, prefix="keep_"):
+async def _make_policy_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
+    change = pick_given_options(
+        options, ("schedule", "time_zone", "verify_schedule", "verify_budget_bytes", "keep_hours")
+    )
+    if keep := pick_given_options(options, _PERIODS, prefix="keep_"):
         change["keep"] = (await fetch_policy(client) or {}).get("keep", {}) | keep
     return change
 
@@ -80,12 +82,12 @@ def init(session: Session, location: str, passphrase: str, **options: Any) -> No
     body = {"target": parse_location(location, options).body, "passphrase": passphrase}
 
     async def work(client: AsyncRequests) -> Any:
-        change = await _make_change(client, options)
+        change = await _make_policy_change(client, options)
         return (await client.request("PUT", _PATH, body=body | change, timeout_s=_INIT_TIMEOUT_S)).data
 
     policy = _show_policy(session, session.ask(work))
     if session.output == "table":
-        click.echo(_describe_recovery(policy))
+        click.echo(_format_recovery_instructions(policy))
 
 
 def _show_policy(session: Session, response: dict[str, Any]) -> Any:
@@ -94,7 +96,7 @@ def _show_policy(session: Session, response: dict[str, Any]) -> Any:
     return policy
 
 
-def _describe_recovery(policy: Mapping[str, Any]) -> str:
+def _format_recovery_instructions(policy: Mapping[str, Any]) -> str:
     import shlex
 
     target, kept = policy["target"], [f"the location: {policy['location']}"]
@@ -151,11 +153,13 @@ def set_settings(
         raise click.UsageError("--time-zone, --verify-… and --keep-… are cluster-wide: expected no STACK")
 
     async def change_policy(client: AsyncRequests) -> Any:
-        return await client.patch(_PATH, await _make_change(client, options))
+        return await client.patch(_PATH, await _make_policy_change(client, options))
 
     async def change_stack(client: AsyncRequests) -> Any:
         path = f"/backups/stacks/{path_part(stack or '')}"
-        settings = (await client.get(path))["settings"] | pick_given(options, ("schedule", "max_freeze", "images"))
+        settings = (await client.get(path))["settings"] | pick_given_options(
+            options, ("schedule", "max_freeze", "images")
+        )
         if unknown := sorted(set(no_exclude).difference(settings["exclude"])):
             raise click.UsageError(f"--no-exclude: {unknown[0]!r} is not excluded")
         # The order of patterns matters.
@@ -163,7 +167,7 @@ def set_settings(
             each for each in dict.fromkeys([*settings["exclude"], *exclude]) if each not in no_exclude
         ]
         if include or no_include:
-            settings["include"] = _change_included(settings.get("include", []), include, no_include)
+            settings["include"] = _update_included_paths(settings.get("include", []), include, no_include)
         if settings["from_file"]:
             warn("the stack's compose file has x-hivemind.backup, so its next deploy undoes this change")
         settings["from_file"] = False
@@ -175,12 +179,12 @@ def set_settings(
         show(session.output, session.ask(change_stack))
 
 
-def _change_included(present: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
-    from consensus.model.backup_selection import split_choice
+def _update_included_paths(present: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
+    from consensus.model.backup_selection import split_node_and_path
 
-    choices = {split_choice(each)[1] or each: each for each in (*present, *added)}
+    choices = {split_node_and_path(each)[1] or each: each for each in (*present, *added)}
     for each in removed:
-        if choices.pop(split_choice(each)[1], None) is None:
+        if choices.pop(split_node_and_path(each)[1], None) is None:
             raise click.UsageError(f"--no-include: {each!r} is not included")
     return list(choices.values())
 

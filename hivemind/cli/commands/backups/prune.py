@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option
-from hivemind.cli.commands.volumes.losses import accept_yes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 @passphrase_option(required=True)
 @click.option("--delete", multiple=True, metavar="POINT", help="Also delete the recovery point with this ID.")
 @click.option("--dry-run", is_flag=True, help="Only show which recovery points would be deleted.")
-@accept_yes
+@add_ignored_yes_option
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
 def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, output: str, **s3: Any) -> None:
@@ -33,7 +33,7 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
     """
     from msgspec import to_builtins
 
-    from consensus.model.quantity import size_text
+    from consensus.model.quantity import format_size
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.pruning import prune_repository
     from runtime.backups.repository.repository import Repository
@@ -56,7 +56,7 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
     has_several = len({each.cluster for each in results}) > 1
     rows = [to_builtins(each) for each in results if each.stack]
     if output == "table":
-        rows = [row | {"deleted": len(row["deleted"]), "freed": size_text(row["freed_bytes"])} for row in rows]
+        rows = [row | {"deleted": len(row["deleted"]), "freed": format_size(row["freed_bytes"])} for row in rows]
     if rows or not errors:
         deleted = {"WOULD DELETE": "deleted"} if dry_run else {"DELETED": "deleted", "FREED": "freed"}
         show(
@@ -71,6 +71,6 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
         if each.has_failed:
             errors.append(text)
         elif each.message:
-            print_remark(text)
+            print_note(text)
     if errors:
         raise click.ClickException("\n".join(errors))

@@ -9,11 +9,11 @@ import click
 
 from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option, point_option
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
-from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import explain_interrupt, print_note, warn
 from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
@@ -76,23 +76,23 @@ def restore(
         body |= {"host_paths": list(host_paths), "only_host_paths": only_host_paths}
     elif only_host_paths:
         raise click.UsageError("expected --host-path PATH with --only-host-paths")
-    body |= ({"pull": True} if pull else {}) | ({"images": dict(map(_parse_image, images))} if images else {})
+    body |= ({"pull": True} if pull else {}) | ({"images": dict(map(_parse_image_override, images))} if images else {})
     if location is not None and passphrase is not None:
         body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
     elif location is not None:
         raise click.UsageError("expected --passphrase-file with --from")
     elif passphrase is not None or any(value is not None for value in s3.values()):
         raise click.UsageError("expected --from LOCATION with --passphrase-file and --s3-…")
-    path = _make_path(stack)
+    path = _make_restores_path(stack)
     if dry_run or may_ask(yes=yes):
-        plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
-        if not approve(session, plan, describe_plan(plan), dry_run=dry_run):
+        plan = session.ask(lambda client: post_with_long_timeout(client, path, {**body, "dry_run": True}))
+        if not approve(session, plan, describe_restore_plan(plan), dry_run=dry_run):
             return
         if not any(each["latest_commits"] for each in plan["volumes"]):
             # Pin the point that the user approved, because a backup of the damaged data may have finished during the
             # prompt.
             body["point"] = plan["point"]
-    follow(session, session.ask(lambda client: copy_data(client, path, body)), detach=detach)
+    follow(session, session.ask(lambda client: post_with_long_timeout(client, path, body)), detach=detach)
 
 
 @click.command()
@@ -109,22 +109,22 @@ def undo(session: Session, stack: str, number: int | None, dry_run: bool, detach
 
     Brings back the code, secrets and data that the restore replaced. A second undo reverses the first.
     """
-    path, body = f"{_make_path(stack)}/undo", {} if number is None else {"number": number}
+    path, body = f"{_make_restores_path(stack)}/undo", {} if number is None else {"number": number}
     if dry_run or may_ask(yes=yes):
         plan = session.ask(lambda client: client.post(path, {**body, "dry_run": True}))
         texts = {
             "cancel": f"This cancels restore {plan['number']} of stack {stack}.",
             "release": f"This lets stack {stack} start although its data is incomplete.",
         }
-        if not approve(session, plan, texts.get(plan["action"]) or describe_plan(plan), dry_run=dry_run):
+        if not approve(session, plan, texts.get(plan["action"]) or describe_restore_plan(plan), dry_run=dry_run):
             return
     row = session.ask(lambda client: client.post(path, body))
     if row["action"] == "restore":
         follow(session, row, detach=detach)
     elif row["action"] == "cancel":
-        _show(session, row, f"Restore {row['number']} of stack {stack} was {row['message']}.")
+        _show_restore_result(session, row, f"Restore {row['number']} of stack {stack} was {row['message']}.")
     else:
-        _show(session, row, f"Stack {stack} may start again. Its data was not restored.")
+        _show_restore_result(session, row, f"Stack {stack} may start again. Its data was not restored.")
 
 
 @click.command("restores")
@@ -132,7 +132,7 @@ def undo(session: Session, stack: str, number: int | None, dry_run: bool, detach
 @pass_session
 def list_restores(session: Session, stack: str) -> None:
     """List a stack's recent restores, with their progress or result."""
-    show(session.output, session.ask(lambda client: client.get(_make_path(stack)))["restores"], _COLUMNS)
+    show(session.output, session.ask(lambda client: client.get(_make_restores_path(stack)))["restores"], _COLUMNS)
 
 
 async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[str, Any]:
@@ -150,14 +150,14 @@ async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[s
     return row
 
 
-def _parse_image(text: str) -> tuple[str, str]:
+def _parse_image_override(text: str) -> tuple[str, str]:
     service, _, image = text.partition("=")
     if not (service and image):
         raise click.UsageError(f"--image: expected SERVICE=IMAGE, such as db=postgres:17, got {text!r}")
     return service, image
 
 
-def _make_path(stack: str) -> str:
+def _make_restores_path(stack: str) -> str:
     return f"/stacks/{path_part(stack)}/restores"
 
 
@@ -168,9 +168,9 @@ def approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bo
     """
     _print_warnings(plan)
     if dry_run:
-        _show(session, plan, text)
+        _show_restore_result(session, plan, text)
         return False
-    print_remark(escape_controls(text))
+    print_note(escape_controls(text))
     confirm("Continue?", yes=False)
     return True
 
@@ -180,7 +180,7 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
     hint = f"`hivemind backup restores {stack}` shows its progress, and `hivemind backup undo {stack}` cancels it."
     if detach:
         _print_warnings(started)
-        _show(session, started, f"Restore {started['number']} has started. {hint}")
+        _show_restore_result(session, started, f"Restore {started['number']} has started. {hint}")
         return
     with explain_interrupt(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
@@ -188,7 +188,7 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
     from hivemind.progress.replication import wait_for_replication
 
     wait_for_replication(session.in_namespace(stack), [each["name"] for each in row["volumes"]])
-    lines = [summary or f"Restored {_describe_target(row)} to {describe_source(row)}."]
+    lines = [summary or f"Restored {_describe_target(row)} to {describe_restore_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"]):
         lines.append(
             f"The database in volume {each['name']} has all commits up to {format_time(each['data_at'])}, so it is"
@@ -196,15 +196,15 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
         )
     if row["undo_until"]:
         lines.append(f"`hivemind backup undo {stack}` reverses this until {format_time(row['undo_until'])}.")
-    _show(session, row, *lines)
+    _show_restore_result(session, row, *lines)
 
 
 def _describe_target(row: Mapping[str, Any]) -> str:
     return f"{'the host paths of ' if row.get('only_host_paths') else ''}stack {row['stack']}"
 
 
-def describe_plan(plan: Mapping[str, Any]) -> str:
-    text = f"This restores {_describe_target(plan)} to {describe_source(plan)}."
+def describe_restore_plan(plan: Mapping[str, Any]) -> str:
+    text = f"This restores {_describe_target(plan)} to {describe_restore_source(plan)}."
     if paths := [f"{each['path']} on node {each['node']}" for each in plan.get("host_paths", ())]:
         text += f" It replaces {', '.join(paths)}."
     if volumes := [each["name"] + " (with all archived commits)" * each["latest_commits"] for each in plan["volumes"]]:
@@ -217,7 +217,7 @@ def describe_plan(plan: Mapping[str, Any]) -> str:
     return text
 
 
-def describe_source(row: Mapping[str, Any]) -> str:
+def describe_restore_source(row: Mapping[str, Any]) -> str:
     time = format_time(row["data_at"])
     return f"recovery point {row['point']} ({time})" if row["point"] else f"its state at {time}"
 
@@ -231,7 +231,7 @@ def _print_warnings(row: Mapping[str, Any]) -> None:
         warn(escape_controls(warning))
 
 
-def _show(session: Session, row: Mapping[str, Any], *lines: str) -> None:
+def _show_restore_result(session: Session, row: Mapping[str, Any], *lines: str) -> None:
     if session.output == "table":
         click.echo("\n".join(map(escape_controls, lines)))
     else:

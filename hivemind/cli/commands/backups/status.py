@@ -12,7 +12,7 @@ from hivemind.client import ApiError, ClientError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -56,12 +56,12 @@ def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _describe_downloads(policy: Mapping[str, Any]) -> str:
-    from consensus.model.quantity import size_text
+    from consensus.model.quantity import format_size
 
     budget, used, days = (policy[f"verify_{name}"] for name in ("budget_bytes", "monthly_bytes", "cycle_days"))
-    text = f"a budget of {size_text(budget)} a month" if budget else "no monthly budget"
+    text = f"a budget of {format_size(budget)} a month" if budget else "no monthly budget"
     cycle = f"{days} day{'s' * (days > 1)}"
-    return f"{text}; about {size_text(used)} a month, which reads all data in {cycle}" if used else text
+    return f"{text}; about {format_size(used)} a month, which reads all data in {cycle}" if used else text
 
 
 @click.command()
@@ -78,18 +78,18 @@ def status(session: Session, stack: str | None, check: bool) -> None:
         return
     if policy is not None:
         show("table", describe_policy(policy) | {"state_stored_at": policy["state_stored_at"]})
-    rows = list(map(_make_row, stacks))
+    rows = list(map(_make_status_row, stacks))
     show("table", rows, _COLUMNS | ({"HOST PATHS": "included"} if any(each["included"] for each in rows) else {}))
     remarks = [f"{e['name']}: {e['message']}" for e in stacks if e["message"] and e["status"] != "unprotected"]
     remarks += (f"{e['name']}: {text}" for e in rows for text in e["problems"])
     remarks += (f"{e['name']}: restore test: {text}" for e in stacks if (text := e["restore_test"]["message"]))
     if policy is not None and policy["state_error"]:
         remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
-    for remark in (*remarks, *_describe_gaps([_add_uncovered(each) for each in stacks])):
-        print_remark(escape_controls(remark))
+    for remark in (*remarks, *_describe_all_unprotected_data([_merge_uncovered_data(each) for each in stacks])):
+        print_note(escape_controls(remark))
 
 
-def flatten_check(item: Mapping[str, Any]) -> dict[str, Any]:
+def flatten_repository_check(item: Mapping[str, Any]) -> dict[str, Any]:
     """Return a stack or recovery point with its repository check result flattened into top-level table fields.
 
     Older nodes report no repository check, which is shown as unchecked.
@@ -115,11 +115,11 @@ def _fetch_stacks(session: Session, stack: str | None, *, check: bool) -> list[d
     return [each for each in rows if stack in (None, each["name"])]
 
 
-def _make_row(stack: Mapping[str, Any]) -> dict[str, Any]:
+def _make_status_row(stack: Mapping[str, Any]) -> dict[str, Any]:
     test, excluded = stack["restore_test"], ", ".join(stack["settings"]["exclude"])
     included = ", ".join(stack["settings"].get("include", ()))
     return {
-        **flatten_check(stack),
+        **flatten_repository_check(stack),
         "excluded": excluded,
         "included": included,
         "tested": test["status"],
@@ -138,7 +138,7 @@ def print_backup_summary(session: Session) -> None:
         if error.status not in (401, 403, 404):
             raise
         return
-    stacks = [_add_uncovered(flatten_check(each), lists_excluded=False) for each in stacks]
+    stacks = [_merge_uncovered_data(flatten_repository_check(each), lists_excluded=False) for each in stacks]
     stacks = [each for each in stacks if each["unprotected"] or each["status"] != "unprotected"]
     stacks.sort(
         key=lambda each: (
@@ -150,10 +150,10 @@ def print_backup_summary(session: Session) -> None:
     )
     if any(each["status"] != "unprotected" for each in stacks):
         show("table", stacks[:_MAX_LISTED_STACKS], _SUMMARY)
-    for remark in _describe_gaps(stacks[:_MAX_LISTED_STACKS]):
-        print_remark(escape_controls(remark))
+    for remark in _describe_all_unprotected_data(stacks[:_MAX_LISTED_STACKS]):
+        print_note(escape_controls(remark))
     if stacks[_MAX_LISTED_STACKS:]:
-        print_remark(f"and {len(stacks) - _MAX_LISTED_STACKS} more stacks: `hivemind backup status`")
+        print_note(f"and {len(stacks) - _MAX_LISTED_STACKS} more stacks: `hivemind backup status`")
 
 
 def warn_of_unprotected_data(session: Session, stack: str) -> None:
@@ -165,27 +165,27 @@ def warn_of_unprotected_data(session: Session, stack: str) -> None:
         item = session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))
     except ClientError as error:
         if not isinstance(error, ApiError) or error.status not in (403, 404):
-            print_remark(f"the backup status of {stack} is unknown: {error}")
+            print_note(f"the backup status of {stack} is unknown: {error}")
         return
     if gaps := [each for each in item["unprotected"] if not each["pending"]]:
-        for remark in _describe_gaps([{**item, "unprotected": gaps}]):
-            print_remark(escape_controls(remark))
+        for remark in _describe_all_unprotected_data([{**item, "unprotected": gaps}]):
+            print_note(escape_controls(remark))
 
 
-def _add_uncovered(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
+def _merge_uncovered_data(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
     """Return a stack's backup status, with the data missing from its last recovery point added to `unprotected`."""
     gaps = (each for each in stack.get("uncovered", ()) if lists_excluded or each["reason"] != "excluded")
     return {**stack, "unprotected": list({each["name"]: each for each in (*gaps, *stack["unprotected"])}.values())}
 
 
-def describe_stack_gaps(stack: str, gaps: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def describe_unprotected_data(stack: str, gaps: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     for reason in dict.fromkeys(each["reason"] for each in gaps):
         names = [each["name"] for each in gaps if each["reason"] == reason]
         more = f" and {len(names) - _MAX_LISTED_NAMES} more" if names[_MAX_LISTED_NAMES:] else ""
         yield f"{stack}: no backup of {', '.join(names[:_MAX_LISTED_NAMES])}{more} ({reason})"
 
 
-def _describe_gaps(stacks: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _describe_all_unprotected_data(stacks: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     for stack in stacks:
-        yield from describe_stack_gaps(stack["name"], stack["unprotected"])
+        yield from describe_unprotected_data(stack["name"], stack["unprotected"])
     yield from {each["message"] for each in stacks if each["status"] == "unprotected"}

@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import accept_yes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each
+from hivemind.cli.templates.list_view import Row, as_list_command
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _COLUMNS = {
     "NAME": "name",
@@ -69,13 +69,13 @@ def cloud() -> None:
 
 
 @cloud.command("ls")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def list_instances(session: Session) -> Sequence[Row]:
     """List the machines at all providers."""
-    return _fetch_rows(session, "/cloud/instances", "instances", "does not list its machines")
+    return _fetch_provider_rows(session, "/cloud/instances", "instances", "does not list its machines")
 
 
-def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Row]:
+def _fetch_provider_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Row]:
     """Fetch a list from the cloud providers, and print a remark for each provider that reports a problem.
 
     `lack` describes that problem, as in "does not list its machines".
@@ -87,7 +87,7 @@ def _fetch_rows(session: Session, path: str, key: str, lack: str) -> Sequence[Ro
 
     rows = fetch_all_rows(session, path, key, look=look)
     for provider, message in troubles.items():
-        print_remark(f"hivemind: provider {provider} {lack}: {message}")
+        print_note(f"hivemind: provider {provider} {lack}: {message}")
     return rows
 
 
@@ -157,23 +157,23 @@ add_request(cloud, "stop", "POST", "/cloud/instances/{name}/stop", "Stop a machi
 @cloud.command()
 @click.argument("names", **MULTIPLE_NAMES)
 @click.option("--force", is_flag=True, help="Do not drain the node first.")
-@accept_yes
+@add_ignored_yes_option
 @pass_session
 def delete(session: Session, names: Sequence[str], force: bool) -> None:
     """Delete machines created by the cluster, with the data on their disks."""
     query = "?force=true" if force else ""
-    run_for_each(session, names, lambda client, name: client.delete(f"/cloud/instances/{path_part(name)}{query}"))
+    run_for_each_name(session, names, lambda client, name: client.delete(f"/cloud/instances/{path_part(name)}{query}"))
 
 
-def _add_offer(command: str, key: str, columns: dict[str, str], text: str) -> None:
+def _add_provider_list_command(command: str, key: str, columns: dict[str, str], text: str) -> None:
     @cloud.command(command, help=text)
     @click.argument("provider")
-    @list_options(columns, readable=_format_sizes if key == "types" else lambda row: row)
+    @as_list_command(columns, readable=_format_sizes if key == "types" else lambda row: row)
     def offers(session: Session, provider: str) -> Sequence[Row]:
-        return _fetch_rows(
+        return _fetch_provider_rows(
             session, f"/cloud/providers/{path_part(provider)}/{command}", key, "does not publish its prices"
         )
 
 
 for _name, (_key, _columns, _text) in _OFFERS.items():
-    _add_offer(_name, _key, _columns, _text)
+    _add_provider_list_command(_name, _key, _columns, _text)

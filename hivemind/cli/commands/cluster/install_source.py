@@ -26,7 +26,7 @@ class InstallSource(Struct, frozen=True):
     public_key_pin: str | None
 
 
-async def find_source(client: AsyncRequests) -> InstallSource:
+async def find_install_source(client: AsyncRequests) -> InstallSource:
     """Return the addresses from which a new machine can download Hivemind and join.
 
     This uses the node's own address, because the client may be connected through loopback or a proxy. Raises

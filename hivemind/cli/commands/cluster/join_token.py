@@ -6,11 +6,11 @@ import sys
 
 import click
 
-from hivemind.cli.commands.cluster.install_source import find_source
+from hivemind.cli.commands.cluster.install_source import find_install_source
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _COLUMNS = {
     "ID": "id",
@@ -44,7 +44,7 @@ def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
             text = session.ask(lambda client: client.post("/cluster/join-tokens", body))["token"]
         else:
             text = session.ask(lambda client: client.get("/cluster/token"))["token"]
-        click.echo(_install_command(session, text) if command else text)
+        click.echo(_make_install_command(session, text) if command else text)
         if not command:
             _print_install_hint(session, text)
 
@@ -52,20 +52,20 @@ def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
 def _print_install_hint(session: Session, text: str) -> None:
     """Print the install command for the token, but only if the output is a terminal."""
     if sys.stdout.isatty():
-        command = _install_command(session, text)
+        command = _make_install_command(session, text)
         click.echo(f"\nTo install Hivemind on another machine and join it:\n\n    {command}", err=True)
 
 
-def _install_command(session: Session, text: str) -> str:
+def _make_install_command(session: Session, text: str) -> str:
     """Return the command that installs Hivemind on another machine and joins it with the token `text`."""
-    source = session.ask(find_source)
+    source = session.ask(find_install_source)
     if source.public_key_pin is not None:
         # -k skips only the CA check, since the new machine does not know the CA. curl still checks the pin.
         options = f"-fsSk --pinnedpubkey {source.public_key_pin}"
     else:
         options = "-fsS"
         if source.url.startswith("http:"):
-            print_remark("warning: this node does not use TLS, so others on the network can change the install script")
+            print_note("warning: this node does not use TLS, so others on the network can change the install script")
     return f"curl {options} {source.url}/install | sh -s -- --token {text}"
 
 
@@ -95,5 +95,5 @@ def create(session: Session, ttl: str | None, uses: int | None, description: str
         show(session.output, answer)
 
 
-add_list(token, "/cluster/join-tokens", "join_tokens", _COLUMNS, "List the join tokens made with `create`.")
+add_list_command(token, "/cluster/join-tokens", "join_tokens", _COLUMNS, "List the join tokens made with `create`.")
 add_request(token, "delete", "DELETE", "/cluster/join-tokens/{token_id}", "Revoke a join token.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.verbs import add_request
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -23,7 +23,7 @@ def keys() -> None:
 
 
 @keys.command("ls")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List the keys, and the members that use and accept them."""
     rows = fetch_all_rows(session, "/cluster/keys", "keys")

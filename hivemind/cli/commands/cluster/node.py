@@ -13,11 +13,11 @@ from hivemind.cli.commands.cluster.node_reboot import reboot
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -61,7 +61,7 @@ def node() -> None:
 
 node.add_command(add)
 node.add_command(reboot)
-add_list(node, "/nodes", "nodes", _COLUMNS, "List nodes.", row=lambda row: _add_capacity_columns(row))
+add_list_command(node, "/nodes", "nodes", _COLUMNS, "List nodes.", row=lambda row: _add_capacity_columns(row))
 add_request(
     node,
     "info",
@@ -113,7 +113,7 @@ def _put_into_maintenance(
         answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
         changed.append(node_id)
         if drain and not wait:
-            await _warn_of_pinned(client, node_id)
+            await _warn_of_pinned_containers(client, node_id)
         return answer
 
     def wait_for_all() -> None:
@@ -122,10 +122,10 @@ def _put_into_maintenance(
         for node_id in changed if wait else ():
             wait_until_drained(session, node_id, timeout, moved[node_id])
 
-    run_for_each(session, node_ids, work, before_output=wait_for_all)
+    run_for_each_name(session, node_ids, work, before_output=wait_for_all)
 
 
-async def _warn_of_pinned(client: AsyncRequests, node_id: str) -> None:
+async def _warn_of_pinned_containers(client: AsyncRequests, node_id: str) -> None:
     """Warn about containers that will stay on a draining node because of their volumes."""
     try:
         drain = (await client.get(f"/nodes/{path_part(node_id)}"))["drain"]
@@ -135,7 +135,7 @@ async def _warn_of_pinned(client: AsyncRequests, node_id: str) -> None:
         return  # An API key may have permission to drain a node but not to read it.
     for container in drain["remaining"] if drain else ():
         if container.get("pinned"):
-            print_remark(f"warning: {container['id']} stays: {container['message']}")
+            print_note(f"warning: {container['id']} stays: {container['message']}")
 
 
 @node.command()
@@ -143,7 +143,7 @@ async def _warn_of_pinned(client: AsyncRequests, node_id: str) -> None:
 @pass_session
 def activate(session: Session, node_id: Sequence[str]) -> None:
     """Take nodes out of maintenance."""
-    run_for_each(
+    run_for_each_name(
         session, node_id, lambda client, each: client.post(f"/nodes/{path_part(each)}/maintenance", {"enable": False})
     )
 
@@ -163,7 +163,7 @@ def label(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
             labels[text[:-1]] = None
         else:
             raise click.UsageError(f"expected KEY=VALUE or KEY-, got {text!r}")
-    _change_labels(session, node_id, {"labels": labels})
+    _patch_labels_and_taints(session, node_id, {"labels": labels})
 
 
 @node.command()
@@ -186,10 +186,10 @@ def taint(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
             removed.append({"key": key, "effect": effect})
         else:
             added.append({"key": key, "value": value, "effect": effect})
-    _change_labels(session, node_id, {"add_taints": added, "remove_taints": removed})
+    _patch_labels_and_taints(session, node_id, {"add_taints": added, "remove_taints": removed})
 
 
-def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None:
+def _patch_labels_and_taints(session: Session, node_id: str, body: dict[str, Any]) -> None:
     show(session.output, session.ask(lambda client: client.patch(f"/nodes/{node_id}/labels", body)))
 
 
@@ -210,7 +210,9 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
     --rotate-keys, which also works for an already removed node.
     """
     if not rotate_keys:
-        run_for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
+        run_for_each_name(
+            session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force)
+        )
         return
     if len(node_id) > 1:
         # The second machine would still be a member when the keys rotate, and the rotation would end this session

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.cluster.install_source import InstallSource, find_source
+from hivemind.cli.commands.cluster.install_source import InstallSource, find_install_source
 from hivemind.cli.connection.session import Session, pass_session
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
         raise click.UsageError(f"expected [USER@]HOST, got {destination!r}")
 
     async def prepare(client: AsyncRequests) -> tuple[InstallSource, dict[str, Any]]:
-        source = await find_source(client)
+        source = await find_install_source(client)
         body = {"expires_in": _LIFETIME, "uses": 1, "description": f"node add {destination}"[:200]}
         return source, await client.post("/cluster/join-tokens", body)
 

@@ -8,11 +8,11 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.cluster.cloud import parse_pairs
-from hivemind.cli.commands.volumes.losses import accept_yes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 
@@ -66,7 +66,7 @@ def pool() -> None:
     """Manage node pools, which autoscale cloud machines to fit the containers."""
 
 
-add_list(pool, "/cloud/pools", "pools", _COLUMNS, "List node pools.")
+add_list_command(pool, "/cloud/pools", "pools", _COLUMNS, "List node pools.")
 
 
 @pool.command()
@@ -112,4 +112,4 @@ add_request(
     "/cloud/pools/{name}",
     "Delete a node pool. Its machines are drained, then deleted with the data on their disks.",
 )
-accept_yes(pool.commands["rm"])
+add_ignored_yes_option(pool.commands["rm"])

@@ -11,7 +11,7 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, print_remark
+from hivemind.terminal.remarks import ExitCode, print_note
 
 _PATH = "/cluster/reboot"
 
@@ -59,17 +59,17 @@ def reboot(
         }
         plan = session.ask(lambda client: client.post(_PATH, body))
         if dry_run:
-            _show_plan(session, plan, accept_gap=accept_gap)
+            _show_reboot_plan(session, plan, accept_gap=accept_gap)
             return
         for gap in plan["gaps"]:
-            print_remark(f"warning: {gap}")
+            print_note(f"warning: {gap}")
 
     from hivemind.cli.waits.reboot_progress import follow_reboot, report_reboot
 
     report_reboot(session, follow_reboot(session, until_end=not detach))
 
 
-def _show_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
+def _show_reboot_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
     """Print the result of a dry run. If the reboot would be refused, exit with the same code as a real attempt."""
     if session.output == "table":
         click.echo(f"Would reboot {', then '.join(plan['nodes'])}")

@@ -60,12 +60,14 @@ def upgrade(
     if sudo and ssh is None:
         raise click.UsageError("--sudo needs --ssh")
     if status:
-        _report(session, session.ask(lambda client: client.get(_PATH, source=source)))
+        _print_upgrade_report(session, session.ask(lambda client: client.get(_PATH, source=source)))
         return
     if dry_run:
-        _report(session, session.ask(lambda client: _start(client, source, dry_run=True)))
+        _print_upgrade_report(session, session.ask(lambda client: _start(client, source, dry_run=True)))
         return
-    found = session.ask(lambda client: client.post(f"{_PATH}/cancel") if cancel else _join_or_start(client, source))
+    found = session.ask(
+        lambda client: client.post(f"{_PATH}/cancel") if cancel else _get_or_start_upgrade(client, source)
+    )
     follows = found["status"] == "running" and not detach
     if follows:
         _print_heading(found, err=session.output != "table")
@@ -76,7 +78,7 @@ def upgrade(
         if upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
             # Start another upgrade, which waits for the last node's trial period and finds any remaining nodes.
             found = _follow(session, session.ask(lambda client: _start(client, found["source"])))
-    _report(session, found, has_heading=not follows)
+    _print_upgrade_report(session, found, has_heading=not follows)
     if found["status"] not in ("running", "completed") and not (cancel and found["status"] == "cancelled"):
         sys.exit(ExitCode.GENERAL)
 
@@ -92,7 +94,7 @@ async def _start(client: AsyncRequests, source: str | None, *, dry_run: bool = F
         ) from error
 
 
-async def _join_or_start(client: AsyncRequests, source: str | None) -> dict[str, Any]:
+async def _get_or_start_upgrade(client: AsyncRequests, source: str | None) -> dict[str, Any]:
     try:
         last: dict[str, Any] = await client.get(_PATH)
     except ApiError as error:
@@ -127,7 +129,7 @@ def _print_heading(upgrade: dict[str, Any], *, err: bool = False) -> None:
         warn(text)
 
 
-def _report(session: Session, upgrade: dict[str, Any], *, has_heading: bool = True) -> None:
+def _print_upgrade_report(session: Session, upgrade: dict[str, Any], *, has_heading: bool = True) -> None:
     if session.output != "table":
         show(session.output, upgrade)
         return

@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.config.keyed_data import add_keyed_options, create_all, read_keyed_values
+from hivemind.cli.commands.config.keyed_data import add_key_value_options, create_object_per_key, read_key_value_flags
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.data_source import DATA_FILE, encode_field, read_file
-from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.verbs import add_list, add_request, add_versions
+from hivemind.cli.inputs.data_source import DATA_FILE, encode_data_field, read_file
+from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.templates.verbs import add_list_command, add_request, add_versions_command
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 
@@ -34,15 +34,15 @@ def config_file() -> None:
     """
 
 
-add_list(config_file, _PATH, "config_files", _COLUMNS, "List config files.")
+add_list_command(config_file, _PATH, "config_files", _COLUMNS, "List config files.")
 add_request(config_file, "info", "GET", _PATH + "/{name}", "Show a config file and what uses it, without its contents.")
 
 
-def _make_body(file: Path | None, description: str | None, label: Sequence[str]) -> dict[str, Any]:
+def _make_config_file_body(file: Path | None, description: str | None, label: Sequence[str]) -> dict[str, Any]:
     body: dict[str, Any] = {} if description is None else {"description": description}
     if label:
-        body["labels"] = dict(parse_pair("--label", text) for text in label)
-    return body if file is None else body | encode_field("content", read_file(file))
+        body["labels"] = dict(parse_key_value("--label", text) for text in label)
+    return body if file is None else body | encode_data_field("content", read_file(file))
 
 
 @config_file.command()
@@ -50,7 +50,7 @@ def _make_body(file: Path | None, description: str | None, label: Sequence[str])
 @click.argument("file", type=DATA_FILE, required=False)
 @_description
 @_label
-@add_keyed_options
+@add_key_value_options
 @pass_session
 def create(
     session: Session,
@@ -65,13 +65,14 @@ def create(
     if (file is None) != bool(literals or files or env_files):
         raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
     if file is None:
-        values = read_keyed_values(literals, files, env_files)
+        values = read_key_value_flags(literals, files, env_files)
         bodies = {
-            key: {**_make_body(None, **options), **encode_field("content", value)} for key, value in values.items()
+            key: {**_make_config_file_body(None, **options), **encode_data_field("content", value)}
+            for key, value in values.items()
         }
-        create_all(session, _PATH, name, bodies)
+        create_object_per_key(session, _PATH, name, bodies)
         return
-    body = {"name": name, **_make_body(file, **options)}
+    body = {"name": name, **_make_config_file_body(file, **options)}
     show(session.output, session.ask(lambda client: client.post(_PATH, body)))
 
 
@@ -92,7 +93,7 @@ def update(session: Session, name: str, file: Path | None, approve: int | None, 
 
     Apps and jobs that do not pin a version get the new contents.
     """
-    body = _make_body(file, **options) | ({} if approve is None else {"approve": approve})
+    body = _make_config_file_body(file, **options) | ({} if approve is None else {"approve": approve})
     if not body:
         raise click.UsageError("expected FILE, --description, --label or --approve")
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
@@ -114,5 +115,5 @@ def cat(session: Session, name: str, version: int | None) -> None:
     sys.stdout.buffer.flush()
 
 
-add_versions(config_file, _PATH, "List a config file's versions, newest first.")
+add_versions_command(config_file, _PATH, "List a config file's versions, newest first.")
 add_request(config_file, "rm", "DELETE", _PATH + "/{name}", "Delete an unused config file.")

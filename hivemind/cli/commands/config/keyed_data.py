@@ -18,7 +18,7 @@ from consensus.model.namespace import NAME_PATTERN
 from hivemind.cli.connection.session import Session
 from hivemind.cli.inputs.data_source import read_file
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.short_forms import parse_key_value
 from hivemind.terminal.printing import show
 
 if TYPE_CHECKING:
@@ -50,11 +50,11 @@ _OPTIONS = (
 )
 
 
-add_keyed_options = combine_options(_OPTIONS)
-"""A decorator that adds the flags. Their values are the arguments of `read_keyed_values`."""
+add_key_value_options = combine_options(_OPTIONS)
+"""A decorator that adds the flags. Their values are the arguments of `read_key_value_flags`."""
 
 
-def read_keyed_values(
+def read_key_value_flags(
     literals: Sequence[str],
     files: Sequence[str],
     env_files: Sequence[Path],
@@ -64,7 +64,7 @@ def read_keyed_values(
     """Read the values that the flags specify, by key. Raises click.UsageError."""
     values: dict[str, bytes] = {}
     given = [
-        *((key, value.encode()) for key, value in (parse_pair("--from-literal", text) for text in literals)),
+        *((key, value.encode()) for key, value in (parse_key_value("--from-literal", text) for text in literals)),
         *((key, read(path)) for text in files for key, path in _list_files(text)),
         *((key, value.encode()) for path in env_files for key, value in read_env_variables(path).items()),
     ]
@@ -104,14 +104,18 @@ def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, s
         raise click.UsageError(f"{file}, {error}") from error
 
 
-def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapping[str, Any]]) -> None:
+def create_object_per_key(session: Session, path: str, name: str, bodies: Mapping[str, Mapping[str, Any]]) -> None:
     """Atomically create one secret or config file per key of `bodies`, and print their names.
 
     `path` is the API path to POST to. Raises click.UsageError if a key cannot be part of a name.
     """
-    rows = [{"name": _make_name(name, key, bodies), "key": key} for key in bodies]
+    rows = [{"name": _make_name_for_key(name, key, bodies), "key": key} for key in bodies]
     labelled = [
-        {**body, "name": row["name"], "labels": {**(body.get("labels") or {}), **_make_labels(name, row["key"])}}
+        {
+            **body,
+            "name": row["name"],
+            "labels": {**(body.get("labels") or {}), **_make_kubernetes_key_labels(name, row["key"])},
+        }
         for row, body in zip(rows, bodies.values(), strict=True)
     ]
 
@@ -127,12 +131,12 @@ def create_all(session: Session, path: str, name: str, bodies: Mapping[str, Mapp
     show(session.output, answer, _COLUMNS if answer is rows else None)
 
 
-def _make_labels(name: str, key: str) -> dict[str, str]:
+def _make_kubernetes_key_labels(name: str, key: str) -> dict[str, str]:
     """Return the labels by which Kubernetes manifests find the value for an object name and key."""
     return {"kubernetes.object": name, "kubernetes.key": key}
 
 
-def _make_name(name: str, key: str, keys: Mapping[str, Any]) -> str:
+def _make_name_for_key(name: str, key: str, keys: Mapping[str, Any]) -> str:
     own = name if len(keys) == 1 else f"{name}.{key.lower()}"
     if re.fullmatch(NAME_PATTERN, own.rpartition("/")[2]) is None:
         raise click.UsageError(f"{own!r} is not a name: expected up to 63 characters of a-z, 0-9, . _ and -")

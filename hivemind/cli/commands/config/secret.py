@@ -10,11 +10,16 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from consensus.model.namespace import NAME_PATTERN
-from hivemind.cli.commands.config.keyed_data import add_keyed_options, create_all, read_env_variables, read_keyed_values
+from hivemind.cli.commands.config.keyed_data import (
+    add_key_value_options,
+    create_object_per_key,
+    read_env_variables,
+    read_key_value_flags,
+)
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.data_source import DATA_FILE, encode_field, read_secret
-from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.verbs import add_list, add_request, add_versions
+from hivemind.cli.inputs.data_source import DATA_FILE, encode_data_field, read_secret
+from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.templates.verbs import add_list_command, add_request, add_versions_command
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import format_yaml, show
 
@@ -50,12 +55,12 @@ def secret() -> None:
     """
 
 
-add_list(secret, _PATH, "secrets", _COLUMNS, "List secrets.")
+add_list_command(secret, _PATH, "secrets", _COLUMNS, "List secrets.")
 add_request(secret, "info", "GET", _PATH + "/{name}", "Show a secret and what uses it, without its value.")
 
 
-def _make_description(description: str | None, label: Sequence[str], **options: str | int | None) -> dict[str, Any]:
-    labels = dict(parse_pair("--label", text) for text in label)
+def _make_metadata_fields(description: str | None, label: Sequence[str], **options: str | int | None) -> dict[str, Any]:
+    labels = dict(parse_key_value("--label", text) for text in label)
     fields = {"description": description, "labels": labels or None, **options}
     return {name: value for name, value in fields.items() if value is not None}
 
@@ -74,7 +79,7 @@ def _make_description(description: str | None, label: Sequence[str], **options: 
 @_description
 @_label
 @_keep_newline
-@add_keyed_options
+@add_key_value_options
 @pass_session
 def create(
     session: Session,
@@ -91,15 +96,19 @@ def create(
 
     Prefer a file: --from-literal leaves the value in your shell history.
     """
-    body = {"name": name, "type": kind or ("registry" if options["host"] else "text"), **_make_description(**options)}
+    body = {
+        "name": name,
+        "type": kind or ("registry" if options["host"] else "text"),
+        **_make_metadata_fields(**options),
+    }
     if literals or files or env_files:
         if file is not None:
             raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
-        values = read_keyed_values(literals, files, env_files, read=partial(read_secret, keep_newline=keep_newline))
-        bodies = {key: {**body, **encode_field("value", value)} for key, value in values.items()}
-        create_all(session, f"{_PATH}/create", name, bodies)
+        values = read_key_value_flags(literals, files, env_files, read=partial(read_secret, keep_newline=keep_newline))
+        bodies = {key: {**body, **encode_data_field("value", value)} for key, value in values.items()}
+        create_object_per_key(session, f"{_PATH}/create", name, bodies)
         return
-    body |= encode_field("value", read_secret(file, keep_newline=keep_newline))
+    body |= encode_data_field("value", read_secret(file, keep_newline=keep_newline))
     show(session.output, session.ask(lambda client: client.post(f"{_PATH}/create", body)))
 
 
@@ -123,9 +132,9 @@ def update(session: Session, name: str, file: Path | None, keep_newline: bool, *
 
     Apps and jobs that do not pin a version get the new value.
     """
-    body = _make_description(**options)
+    body = _make_metadata_fields(**options)
     if file is not None or not body:
-        body |= encode_field("value", read_secret(file, keep_newline=keep_newline))
+        body |= encode_data_field("value", read_secret(file, keep_newline=keep_newline))
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
@@ -144,7 +153,7 @@ def keygen(session: Session, name: str) -> None:
         show(session.output, answer)
 
 
-add_versions(secret, _PATH, "List a secret's versions, newest first.")
+add_versions_command(secret, _PATH, "List a secret's versions, newest first.")
 add_request(secret, "rm", "DELETE", _PATH + "/{name}", "Delete an unused secret.")
 
 

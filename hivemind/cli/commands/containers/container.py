@@ -10,13 +10,13 @@ import click
 from hivemind.cli.connection.name_completion import make_completer
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.templates.list_view import Row, list_options
-from hivemind.cli.templates.logs import LogSource, container_option, log_options, print_all_logs
+from hivemind.cli.templates.list_view import Row, as_list_command
+from hivemind.cli.templates.logs import LogSource, add_log_options, container_option, print_all_logs
 from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.progress.diagnosis import list_notes
+from hivemind.progress.diagnosis import list_failing_app_notes
 from hivemind.terminal.printing import show
 from hivemind.terminal.readable import format_ports
 
@@ -41,8 +41,8 @@ def container() -> None:
     """Manage containers."""
 
 
-def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
-    yield from list_notes(rows)
+def _list_table_footnotes(rows: Sequence[Row]) -> Iterator[str]:
+    yield from list_failing_app_notes(rows)
     if not rows:
         yield "`hivemind app ls` also lists the apps that are stopped"
         if click.get_current_context().params.get("node"):
@@ -53,7 +53,7 @@ def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
 @click.option("--app", help="Only containers of this app.", shell_complete=make_completer("app"))
 @click.option("--node", help="Only containers on this node.", shell_complete=make_completer("node"))
 @click.option("--status", help="Only containers with this status, such as running.")
-@list_options(_COLUMNS, readable=format_ports, notes=_list_notes)
+@as_list_command(_COLUMNS, readable=format_ports, notes=_list_table_footnotes)
 def ls(session: Session, app: str | None, node: str | None, status: str | None) -> Sequence[Row]:
     """List containers.
 
@@ -98,7 +98,7 @@ add_request(container, "info", "GET", "/containers/{container_id}", "Show a cont
 
 @container.command()
 @click.argument("container_id", **MULTIPLE_NAMES)
-@log_options
+@add_log_options
 def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
     """Show container logs. With several containers, each line is prefixed with the name."""
     print_all_logs(session, [LogSource(("containers", each), each) for each in container_id], **options)

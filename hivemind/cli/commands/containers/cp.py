@@ -33,7 +33,7 @@ class _ContainerPath(NamedTuple):
     path: str
 
 
-class _Options(NamedTuple):
+class _CopyOptions(NamedTuple):
     follow: bool
     owners: bool
     container: str | None
@@ -66,12 +66,12 @@ def cp(
     hivemind cp site/. web-1:/usr/share/nginx/html
     hivemind cp web-1:/data - | tar -t
     """
-    options = _Options(follow_link, archive, container)
+    options = _CopyOptions(follow_link, archive, container)
     start, end = _parse_path_argument(source), _parse_path_argument(target)
 
     async def work(client: Client) -> None:
         if isinstance(start, _ContainerPath) and isinstance(end, _ContainerPath):
-            await _copy_between(client, start, end, options)
+            await _copy_between_containers(client, start, end, options)
         elif isinstance(start, _ContainerPath):
             await _copy_out(client, start, str(end), options)
         elif isinstance(end, _ContainerPath):
@@ -106,7 +106,7 @@ def _describe_error(error: Exception) -> str:
 
 @asynccontextmanager
 async def _open_archive(
-    client: Client, place: _ContainerPath, options: _Options
+    client: Client, place: _ContainerPath, options: _CopyOptions
 ) -> AsyncIterator[tuple[Any, tarfile.TarInfo]]:
     """Open a streaming tar archive of a container's file or directory. Yield the archive and its first member.
 
@@ -132,7 +132,9 @@ async def _open_archive(
         yield archive, root
 
 
-async def _follow_links(client: Client, place: _ContainerPath, options: _Options) -> tuple[str, tarfile.TarInfo | None]:
+async def _follow_links(
+    client: Client, place: _ContainerPath, options: _CopyOptions
+) -> tuple[str, tarfile.TarInfo | None]:
     """Resolve symbolic links in a container path. Return the final path and its tar entry.
 
     The entry is None if nothing exists there. Raises ApiError.
@@ -140,7 +142,7 @@ async def _follow_links(client: Client, place: _ContainerPath, options: _Options
     from hivemind.client import ApiError
 
     path = place.path.removesuffix("/.").rstrip("/") or "/"
-    plain = _Options(False, False, options.container)
+    plain = _CopyOptions(False, False, options.container)
     for _ in range(_MAX_SYMLINKS):
         try:
             async with _open_archive(client, _ContainerPath(place.container, path), plain) as (_, root):
@@ -155,7 +157,7 @@ async def _follow_links(client: Client, place: _ContainerPath, options: _Options
     raise click.ClickException(f"{place.container}:{place.path}: too many levels of symbolic links")
 
 
-async def _copy_out(client: Client, source: _ContainerPath, target: str, options: _Options) -> None:
+async def _copy_out(client: Client, source: _ContainerPath, target: str, options: _CopyOptions) -> None:
     import trio
 
     from hivemind.cli.commands.containers import tar_stream
@@ -181,14 +183,14 @@ def _resolve_local_target(source: str, target: str, is_directory: bool) -> tuple
     """Return the local directory to write to, and the name that the copy gets in it. Raises click.ClickException."""
     place = Path(target)
     if place.is_dir():
-        return place, _choose_name(source, source)
-    _check_new(target, place.exists(), is_directory)
+        return place, _choose_copy_name(source, source)
+    _check_non_directory_target(target, place.exists(), is_directory)
     if not place.parent.is_dir():
         raise click.ClickException(f"{place.parent}: no such directory")
     return place.parent, place.name
 
 
-def _check_new(target: str, exists: bool, is_directory: bool) -> None:
+def _check_non_directory_target(target: str, exists: bool, is_directory: bool) -> None:
     """Raise click.ClickException if the source cannot be copied to `target`, which is not a directory."""
     if exists and is_directory:
         raise click.ClickException(f"{target}: a directory cannot replace a file")
@@ -196,7 +198,7 @@ def _check_new(target: str, exists: bool, is_directory: bool) -> None:
         raise click.ClickException(f"{target}: no such directory")
 
 
-async def _copy_in(client: Client, source: str, target: _ContainerPath, options: _Options) -> None:
+async def _copy_in(client: Client, source: str, target: _ContainerPath, options: _CopyOptions) -> None:
     from hivemind.cli.commands.containers import tar_stream
 
     if source == "-":
@@ -211,7 +213,7 @@ async def _copy_in(client: Client, source: str, target: _ContainerPath, options:
     await _upload(client, target.container, folder, pieces, options)
 
 
-async def _upload(client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _Options) -> None:
+async def _upload(client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _CopyOptions) -> None:
     from hivemind.cli.commands.containers import tar_stream
     from runtime.volumes.thread_streams import produce_in_thread, rechunk
 
@@ -232,27 +234,29 @@ def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
     if not path.exists() and not (path.is_symlink() and not follow):
         raise click.ClickException(f"{source}: no such file or directory")
     is_directory = path.is_dir() and (follow or not path.is_symlink())
-    return is_directory, _choose_name(source, os.path.abspath(source).replace(os.sep, "/"))
+    return is_directory, _choose_copy_name(source, os.path.abspath(source).replace(os.sep, "/"))
 
 
-def _choose_name(path: str, absolute: str) -> str:
+def _choose_copy_name(path: str, absolute: str) -> str:
     """Return the name that a copy gets in the target directory, or "." when copying a directory's contents."""
     return "." if path.endswith("/.") else posixpath.basename(absolute.rstrip("/")) or "."
 
 
-async def _copy_between(client: Client, source: _ContainerPath, target: _ContainerPath, options: _Options) -> None:
+async def _copy_between_containers(
+    client: Client, source: _ContainerPath, target: _ContainerPath, options: _CopyOptions
+) -> None:
     from hivemind.cli.commands.containers import tar_stream
 
     async with _open_archive(client, source, options) as (archive, root):
         folder, name = await _resolve_remote_target(
-            client, _choose_name(source.path, source.path), target, root.isdir(), options
+            client, _choose_copy_name(source.path, source.path), target, root.isdir(), options
         )
         pieces = tar_stream.repack(archive, root, name)
         await _upload(client, target.container, folder, pieces, options)
 
 
 async def _resolve_remote_target(
-    client: Client, name: str, target: _ContainerPath, is_directory: bool, options: _Options
+    client: Client, name: str, target: _ContainerPath, is_directory: bool, options: _CopyOptions
 ) -> tuple[str, str]:
     """Return the container directory to write to, and the name that the copy gets in it.
 
@@ -261,5 +265,5 @@ async def _resolve_remote_target(
     path, entry = await _follow_links(client, target, options)
     if entry is not None and entry.isdir():
         return path, name
-    _check_new(f"{target.container}:{target.path}", entry is not None, is_directory)
+    _check_non_directory_target(f"{target.container}:{target.path}", entry is not None, is_directory)
     return posixpath.dirname(path), posixpath.basename(path)

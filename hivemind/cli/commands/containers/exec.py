@@ -12,19 +12,19 @@ from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.templates.logs import container_option
 
 
-class _Exec(click.Command):
+class _ExecCommand(click.Command):
     """A command that also accepts flags after the container's name, as kubectl does: ``web-1 -it -- sh``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        command = self._find_words(ctx, args)[1:]
+        command = self._find_positional_args(ctx, args)[1:]
         if command and command[0].startswith("-") and command[0] != "--":
             place = len(args) - len(command) - 1
             others = [*args[:place], *command]
-            last = len(others) - len(self._find_words(ctx, others))
+            last = len(others) - len(self._find_positional_args(ctx, others))
             args = [*others[:last], args[place], *others[last:]]
         return super().parse_args(ctx, args)
 
-    def _find_words(self, ctx: click.Context, args: list[str]) -> list[str]:
+    def _find_positional_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Return the positional arguments: the container, followed by the command."""
         found = self.make_parser(ctx).parse_args(args=list(args))[0]
         first, rest = found.get("container_id"), found.get("command")
@@ -32,7 +32,10 @@ class _Exec(click.Command):
 
 
 @click.command(
-    "exec", cls=_Exec, short_help="Run a command in a container.", context_settings={"allow_interspersed_args": False}
+    "exec",
+    cls=_ExecCommand,
+    short_help="Run a command in a container.",
+    context_settings={"allow_interspersed_args": False},
 )
 @click.option("--stdin", "-i", "interactive", is_flag=True, help="Pass standard input to the command.")
 @click.option("--tty", "-t", "terminal", is_flag=True, help="Allocate a pseudo-TTY.")

@@ -14,7 +14,7 @@ from hivemind.cli.connection.session import Session
 from hivemind.client import ServerUnreachable
 from hivemind.client.exec import Ended, ExecSession, TerminalSize, open_exec
 from hivemind.interruptible import list_termination_signals, run_interruptible
-from hivemind.terminal.raw_streams import open_streams, read_input, watch_size
+from hivemind.terminal.raw_streams import configure_terminal, read_input, watch_terminal_size
 
 SIGNAL_EXIT_BASE = 128
 """The base of the exit code after a signal. As in shells, the code is this plus the signal's number."""
@@ -33,7 +33,7 @@ def run(
 
     `settings` are passed to `open_exec`. Raises ClientError.
     """
-    with open_streams(raw=terminal):
+    with configure_terminal(raw=terminal):
         return run_interruptible(_run, session, container_id, command, interactive, terminal, settings)
 
 
@@ -46,7 +46,7 @@ async def _run(
     settings: Mapping[str, Any],
 ) -> int:
     code = 0
-    size = _get_size() if terminal else None
+    size = _get_terminal_size() if terminal else None
     opened = open_exec(
         session.link.servers,
         session.credentials,
@@ -66,7 +66,7 @@ async def _run(
 
         nursery.start_soon(watch)
         if terminal:
-            nursery.start_soon(watch_size, lambda: running.resize(_get_size()))
+            nursery.start_soon(watch_terminal_size, lambda: running.resize(_get_terminal_size()))
         if interactive:
             nursery.start_soon(_forward_input, running, terminal)
         else:
@@ -76,7 +76,7 @@ async def _run(
     return code
 
 
-def _get_size() -> TerminalSize:
+def _get_terminal_size() -> TerminalSize:
     columns, rows = os.get_terminal_size(sys.stdout.fileno())
     return TerminalSize(max(1, columns), max(1, rows))
 

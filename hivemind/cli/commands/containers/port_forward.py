@@ -21,7 +21,7 @@ _CHUNK_BYTES = 64 * 1024
 _MAX_PORT = 65535
 
 
-class _Port(NamedTuple):
+class _PortMapping(NamedTuple):
     """A mapping from a local port to a container port. `local` is 0 for any free port."""
 
     local: int
@@ -52,32 +52,34 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
     """
 
     forwarded = [_parse_port(text) for text in ports]
-    session.run(lambda client: _check(client, name))
+    session.run(lambda client: _require_container(client, name))
     listening = [address for text in addresses for address in text.split(",")]
     try:
-        run_interruptible(_forward, session, name, forwarded, listening)
+        run_interruptible(_listen_and_forward, session, name, forwarded, listening)
     except* KeyboardInterrupt:
         click.echo()
 
 
-def _parse_port(text: str) -> _Port:
+def _parse_port(text: str) -> _PortMapping:
     """Parse a `[LOCAL:]PORT` argument. Raises click.UsageError."""
     local, colon, remote = text.rpartition(":")
     try:
-        port = _Port(int((local or "0") if colon else remote), int(remote))
+        port = _PortMapping(int((local or "0") if colon else remote), int(remote))
     except ValueError:
-        port = _Port(-1, -1)
+        port = _PortMapping(-1, -1)
     if not (0 <= port.local <= _MAX_PORT and 0 < port.remote <= _MAX_PORT):
         raise click.UsageError(f"expected [LOCAL:]PORT, such as 8080:80, got {text!r}")
     return port
 
 
-async def _check(client: Client, name: str) -> None:
+async def _require_container(client: Client, name: str) -> None:
     """Raise ApiError if the container does not exist."""
     await client.get(f"/containers/{path_part(name)}")
 
 
-async def _forward(session: Session, name: str, ports: Sequence[_Port], addresses: Sequence[str]) -> None:
+async def _listen_and_forward(
+    session: Session, name: str, ports: Sequence[_PortMapping], addresses: Sequence[str]
+) -> None:
     import trio
 
     async with trio.open_nursery() as nursery:

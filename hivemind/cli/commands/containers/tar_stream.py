@@ -37,30 +37,30 @@ def pack(source: Path, name: str, *, follow: bool = False, owners: bool = False)
     """
     # This TarFile only builds headers. It keeps track of hard links.
     maker = tarfile.open(fileobj=io.BytesIO(), mode="w")  # noqa: SIM115
-    yield from _pack(maker, Path(os.path.realpath(source)) if follow else source, name, owners)
+    yield from _pack_tree(maker, Path(os.path.realpath(source)) if follow else source, name, owners)
     yield _END
 
 
-def _pack(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterator[bytes]:
+def _pack_tree(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> Iterator[bytes]:
     if path.is_file() and not path.is_symlink():
         with path.open("rb") as file:
             member = maker.gettarinfo(arcname=name, fileobj=file)
-            yield _encode_header(_adapt(member, owners))
+            yield _encode_header(_normalise_member(member, owners))
             if member.isreg():
                 yield from _read_body(file, member.size, str(path))
         return
     found: tarfile.TarInfo | None = maker.gettarinfo(path, name)
     if found is None:
         return  # a socket, which is useless without its process
-    yield _encode_header(_adapt(found, owners))
+    yield _encode_header(_normalise_member(found, owners))
     if found.isdir():
         for inner in list_folder(path):
             # A file is opened before its header is sent, so one that has vanished leaves no trace in the archive.
             with suppress(FileNotFoundError):
-                yield from _pack(maker, inner, posixpath.join(name, inner.name), owners)
+                yield from _pack_tree(maker, inner, posixpath.join(name, inner.name), owners)
 
 
-def _adapt(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
+def _normalise_member(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
     """Normalize a member's header for the container.
 
     User and group names are dropped, because they may refer to different IDs there.

@@ -61,11 +61,11 @@ class GoFlagsCommand(click.Command):
             name for each in self.params if isinstance(each, click.Option) and each.is_flag for name in each.opts
         }
         end = args.index("--") if "--" in args else len(args)
-        plain = [word for text in args[:end] if (word := _strip_switch(text, switches)) is not None]
+        plain = [word for text in args[:end] if (word := _normalise_boolean_flag(text, switches)) is not None]
         return super().parse_args(ctx, [*plain, *args[end:]])
 
 
-def _strip_switch(text: str, switches: Iterable[str]) -> str | None:
+def _normalise_boolean_flag(text: str, switches: Iterable[str]) -> str | None:
     """Strip the value from a boolean flag, or return None if the value turns the flag off.
 
     Other arguments are returned unchanged.

@@ -15,24 +15,24 @@ from msgspec.structs import replace
 
 from hivemind.cli.commands.helm import repositories as helm_charts
 from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_helm_flags
-from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
+from hivemind.cli.commands.helm.sources import add_chart_source_options, add_values_options, collect_chart_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.logs import print_logs
 from hivemind.deploying.charts import (
-    describe_decrypted,
     fetch_release,
     find_release,
+    make_chart_fields,
+    make_decrypted_field,
     make_release_path,
-    make_source,
     send,
 )
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.sops import Keyring
 from hivemind.progress.changes import show_changes, wait_for_changes
 from hivemind.progress.events import print_event
-from hivemind.progress.release_progress import follow
+from hivemind.progress.release_progress import wait_for_release_hooks
 from hivemind.terminal.printing import format_yaml, show
 from hivemind.terminal.remarks import ExitCode
 
@@ -92,7 +92,7 @@ def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
     hide_notes = click.option("--hide-notes", is_flag=True, help="Do not print the chart's notes.")
     for option in (
         hide_notes, description, _no_hooks, _timeout, _wait, atomic, _detach, _dry_run,
-        add_values_options, add_source_options
+        add_values_options, add_chart_source_options
     ):  # fmt: skip
         command = option(command)
     return command
@@ -115,8 +115,8 @@ def install(session: Session, names: Sequence[str], generate_name: bool, **optio
 
 
 def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -> None:
-    body = {"name": name, "namespace": session.namespace or "default", **_make_body(chart, options)}
-    _finish(session, send(session, "POST", "/helm/releases", body, report=print_event), options)
+    body = {"name": name, "namespace": session.namespace or "default", **_make_release_body(chart, options)}
+    _wait_and_report_release(session, send(session, "POST", "/helm/releases", body, report=print_event), options)
 
 
 @helm.command(cls=GoFlagsCommand)
@@ -147,23 +147,23 @@ def upgrade(
         _install(session, name, chart, options)
         return
     body = {
-        **_make_body(chart, options),
+        **_make_release_body(chart, options),
         "reuse_values": reuse_values and not reset_values,
         "reset_values": reset_values,
     }
-    _finish(
+    _wait_and_report_release(
         session,
         send(session, "PUT", make_release_path(name), body, report=print_event, namespace=session.namespace),
         options,
     )
 
 
-def _make_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
+def _make_release_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
     keyring = Keyring.from_environment()
     return {
-        **make_source(chart, options),
-        "values": collect_values(options, keyring),
-        **describe_decrypted(keyring),
+        **make_chart_fields(chart, options),
+        "values": collect_chart_values(options, keyring),
+        **make_decrypted_field(keyring),
         "skip_schema_validation": options["skip_schema_validation"],
         "description": options["description"],
         **_make_change_fields(options),
@@ -184,7 +184,7 @@ def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-class _List(click.Command):
+class _HelmListCommand(click.Command):
     """A list command that accepts the flags of ``helm list``, whose filter is a regular expression for names."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -196,12 +196,12 @@ class _List(click.Command):
         return super().parse_args(ctx, plain)
 
 
-@helm.command("ls", cls=_List)
+@helm.command("ls", cls=_HelmListCommand)
 @click.option("--failed", "chosen", flag_value="failed", help="Only failed releases.")
 @click.option("--deployed", "chosen", flag_value="deployed", help="Only deployed releases.")
 @click.option("--pending", "chosen", flag_value="pending", help="Only releases with running hooks.")
 @click.option("--name-matches", "pattern", default="", help="Only names that match a regular expression; also -f.")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
     """List releases."""
     try:
@@ -226,7 +226,7 @@ def rollback(session: Session, name: str, revision: int | None, **options: Any) 
     """Roll a release back to an earlier revision (default: the previous one)."""
     body = {"revision": revision or None, **_make_change_fields(options)}
     answer = send(session, "POST", f"{make_release_path(name)}/rollback", body, namespace=session.namespace)
-    _finish(session, answer, options)
+    _wait_and_report_release(session, answer, options)
 
 
 @helm.command(cls=GoFlagsCommand)
@@ -262,7 +262,7 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
             detach=True,
         )
         if not options["detach"]:
-            follow(session, name)
+            wait_for_release_hooks(session, name)
             answer["message"] = "Release uninstalled successfully"
             if not options["no_hooks"]:
                 _exit_if_hook_failed(
@@ -298,7 +298,7 @@ def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeou
     names = _choose_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
     body = {"names": names, "timeout": timeout, "detach": True}
     send(session, "POST", f"{make_release_path(name)}/test", body, namespace=session.namespace)
-    release = follow(session, name, exits=False) or release
+    release = wait_for_release_hooks(session, name, exits=False) or release
     ran = [hook for hook in release["hooks"] if hook["name"] in names]
     show(session.output, ran, {"TEST": "name", "STATUS": "status", "STARTED": "started_at", "ENDED": "finished_at"})
     for hook in ran if logs else ():
@@ -334,7 +334,7 @@ def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
 @click.option("--generate-name", "-g", is_flag=True, hidden=True)
 @click.option("--dry-run", is_flag=True, hidden=True)
 @add_values_options
-@add_source_options
+@add_chart_source_options
 @add_helm_flags
 @pass_session
 def template(
@@ -373,17 +373,19 @@ def _get_hook_events(document: dict[str, Any]) -> str:
 @click.argument("name")
 @click.argument("chart")
 @add_values_options
-@add_source_options
+@add_chart_source_options
 @pass_session
 def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show what upgrading release NAME to CHART would change. Secret values are hidden."""
-    from api.formats.helm.masking import hide_everywhere
+    from api.formats.helm.masking import mask_secrets_in_document
 
     keyring = Keyring.from_environment()
     releases = fetch_release(session, name), _render_template(session, name, chart, options, keyring)
-    decrypted = [each["value"] for each in describe_decrypted(keyring).get("decrypted", ())]
+    decrypted = [each["value"] for each in make_decrypted_field(keyring).get("decrypted", ())]
     before, after = (
-        _format_manifest(hide_everywhere(_hide_values(each), decrypted) for each in release["objects"]).splitlines()
+        _format_manifest(
+            mask_secrets_in_document(_redact_secret_values(each), decrypted) for each in release["objects"]
+        ).splitlines()
         for release in releases
     )
     click.echo("\n".join(difflib.unified_diff(before, after, "release", "chart", lineterm="")))
@@ -458,8 +460,8 @@ def _render_template(
     body = {
         "name": name,
         "namespace": session.namespace or "default",
-        **make_source(chart, options),
-        "values": collect_values(options, keyring),
+        **make_chart_fields(chart, options),
+        "values": collect_chart_values(options, keyring),
         "skip_schema_validation": options["skip_schema_validation"],
     }
     return send(session, "POST", "/helm/templates", body, report=print_event)
@@ -469,7 +471,7 @@ def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
     return "---\n".join(map(format_yaml, objects))
 
 
-def _hide_values(document: dict[str, Any]) -> dict[str, Any]:
+def _redact_secret_values(document: dict[str, Any]) -> dict[str, Any]:
     """Replace each value of a Kubernetes Secret with its checksum. Other objects are returned unchanged."""
     if document["kind"] != "Secret":
         return document
@@ -488,7 +490,7 @@ def _compute_checksum(value: str) -> str:
     return f"sha256 {hashlib.sha256(value.encode()).hexdigest()[:12]}"
 
 
-def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:
+def _wait_and_report_release(session: Session, answer: dict[str, Any], options: dict[str, Any]) -> None:
     """Print the warnings, wait for hooks and apps, and print the changes and the notes.
 
     If a hook fails or an app does not become ready, the `atomic` option rolls the change back.
@@ -499,7 +501,7 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
     if not (options["detach"] or options["dry_run"]):
         try:
             if answer["status"].startswith("pending"):
-                release = follow(own, answer["name"]) or {}
+                release = wait_for_release_hooks(own, answer["name"]) or {}
                 answer = {**answer, "objects": release["apps"], "status": release["status"]}
             wait_for_changes(own, answer["objects"], options["timeout"])
         except SystemExit:
@@ -515,16 +517,16 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
 
 
 def _undo(session: Session, answer: dict[str, Any]) -> None:
-    from hivemind.progress.deployment_progress import undo_deployment
+    from hivemind.progress.deployment_progress import roll_back_deployment
 
     for change in answer["objects"]:
         if change.get("deployment_id"):
-            undo_deployment(session, change["deployment_id"])
+            roll_back_deployment(session, change["deployment_id"])
     path, name = make_release_path(answer["name"]), answer["name"]
     if answer["revision"] == 1:
         send(session, "DELETE", path, namespace=session.namespace, no_hooks=True)
         click.echo(f"release {name!r} was uninstalled", err=True)
         return
     send(session, "POST", f"{path}/rollback", {"detach": True}, namespace=session.namespace)
-    release = follow(session, name) or {"description": ""}
+    release = wait_for_release_hooks(session, name) or {"description": ""}
     click.echo(f"release {name!r} was rolled back to revision {release['description'].rpartition(' ')[2]}", err=True)

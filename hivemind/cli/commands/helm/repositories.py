@@ -14,12 +14,12 @@ import click
 from api.formats.helm.charts.model import ChartError
 from consensus import durable
 from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_helm_flags
-from hivemind.cli.commands.helm.sources import add_source_options, add_values_options, collect_values
+from hivemind.cli.commands.helm.sources import add_chart_source_options, add_values_options, collect_chart_values
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.password_input import password_stdin_option, read_password
-from hivemind.cli.templates.verbs import add_list
+from hivemind.cli.inputs.password_input import password_stdin_option, read_password_from_stdin
+from hivemind.cli.templates.verbs import add_list_command
 from hivemind.client.address import path_part
-from hivemind.deploying.charts import make_source, pack_chart, send
+from hivemind.deploying.charts import make_chart_fields, pack_chart, send
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.terminal.printing import show
@@ -36,7 +36,7 @@ def repo() -> None:
     """Manage chart repositories."""
 
 
-add_list(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "url"}, "List repositories.")
+add_list_command(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "url"}, "List repositories.")
 
 
 @repo.command(cls=GoFlagsCommand)
@@ -59,7 +59,7 @@ def add(
 ) -> None:
     """Add the repository at URL (https:// or oci://), or change its credentials."""
     if password_stdin:
-        password = read_password()
+        password = read_password_from_stdin()
     if username is not None and password is None:
         password = click.prompt("Password", hide_input=True, err=True)
     body = {"name": name, "url": url, "username": username, "password": password}
@@ -138,9 +138,9 @@ def search_hub(keyword: Sequence[str]) -> None:
     raise click.UsageError("search https://artifacthub.io in a browser, then add the repository that it names")
 
 
-def _fetch_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
+def _fetch_chart_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
     """Return the chart as a .tgz archive, from this machine or from its repository."""
-    body = make_source(chart, options)
+    body = make_chart_fields(chart, options)
     if "archive" in body:
         return base64.b64decode(body["archive"])
     body["namespace"] = session.namespace or "default"
@@ -159,12 +159,12 @@ def _open_chart(archive: bytes) -> Chart:
 @click.command("show", cls=GoFlagsCommand)
 @click.argument("what", type=click.Choice(["all", "chart", "readme", "values", "crds"]))
 @click.argument("chart")
-@add_source_options
+@add_chart_source_options
 @add_helm_flags
 @pass_session
 def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
     """Print Chart.yaml, the README or the default values of CHART."""
-    found = _open_chart(_fetch_archive(session, chart, options))
+    found = _open_chart(_fetch_chart_archive(session, chart, options))
     texts = {
         "chart": found.read_text("Chart.yaml"),
         "values": found.read_text("values.yaml"),
@@ -180,13 +180,13 @@ def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
 @click.option("--untar", is_flag=True, help="Unpack the chart.")
 @click.option("--untardir", default=".", help="Directory for --untar, relative to --destination.")
 @click.option("--destination", "-d", default=".", help="Directory for the chart.")
-@add_source_options
+@add_chart_source_options
 @add_helm_flags
 @pass_session
 def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, destination: str, **options: Any) -> None:
     """Download CHART (REPOSITORY/CHART, oci://… or an archive URL)."""
     for chart in charts:
-        archive = _fetch_archive(session, chart, options)
+        archive = _fetch_chart_archive(session, chart, options)
         found = _open_chart(archive)
         folder = Path(destination) / untardir if untar else Path(destination)
         try:
@@ -247,7 +247,7 @@ def lint(
     from hivemind.client import ApiError
 
     failed = 0
-    values, skips = collect_values(options), options["skip_schema_validation"]
+    values, skips = collect_chart_values(options), options["skip_schema_validation"]
     for path in paths or (".",):
         archive = pack_chart(Path(path))
         problems = []
@@ -299,10 +299,10 @@ def dependency() -> None:
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table")
 def list_dependencies(path: str, output: str) -> None:
     """List the dependencies of the chart at PATH."""
-    from api.formats.helm.charts.dependencies import list_missing
+    from api.formats.helm.charts.dependencies import list_missing_dependencies
 
     chart = _open_chart(pack_chart(Path(path)))
-    absent = {each["name"] for each in list_missing(chart)}
+    absent = {each["name"] for each in list_missing_dependencies(chart)}
     rows = [
         {**{name: each.get(name, "") for name in ("name", "version", "repository")}, "status": status}
         for each in chart.dependencies
@@ -317,11 +317,11 @@ def list_dependencies(path: str, output: str) -> None:
 @pass_session
 def update_dependencies(session: Session, path: str) -> None:
     """Download the missing dependencies of the chart at PATH to charts/."""
-    from api.formats.helm.charts.dependencies import find_locked_version, list_missing
+    from api.formats.helm.charts.dependencies import find_locked_version, list_missing_dependencies
 
     folder = Path(path)
     chart = _open_chart(pack_chart(folder))
-    for each in list_missing(chart):
+    for each in list_missing_dependencies(chart):
         place, body = str(each.get("repository") or ""), {"version": find_locked_version(chart, each)}
         if place.startswith(("@", "alias:")):
             body["chart"] = f"{place.removeprefix('@').removeprefix('alias:')}/{each['name']}"

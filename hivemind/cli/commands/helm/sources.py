@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from api.formats.helm.charts.assignments import Kind, assign
+from api.formats.helm.charts.assignments import AssignmentKind, apply_set_assignments
 from api.formats.helm.charts.model import overlay_values
 from hivemind.cli.commands.helm.flags import F
 from hivemind.cli.inputs.option_groups import combine_options
@@ -16,7 +16,7 @@ from hivemind.deploying.charts import load_values
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
 
-_SET_FLAGS: tuple[tuple[str, Kind, str], ...] = (
+_SET_FLAGS: tuple[tuple[str, AssignmentKind, str], ...] = (
     ("json", "json", "Set a JSON value: a='[1,2]'."),
     ("", "typed", "Set a value: a.b=1, list[0]=x."),
     ("string", "text", "Set a string value."),
@@ -26,7 +26,7 @@ _SET_FLAGS: tuple[tuple[str, Kind, str], ...] = (
 """The suffix, value kind and help text of each `--set` flag, in the order in which Helm applies them."""
 
 
-def add_source_options(command: F) -> F:
+def add_chart_source_options(command: F) -> F:
     """Add the flags that select the chart's version and repository."""
     options = [
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
@@ -57,21 +57,21 @@ def add_values_options(command: F) -> F:
     return combine_options(options)(command)
 
 
-def collect_values(options: dict[str, Any], keyring: Keyring | None = None) -> dict[str, Any]:
+def collect_chart_values(options: dict[str, Any], keyring: Keyring | None = None) -> dict[str, Any]:
     """Merge the chart values from `--values` files and `--set` flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
-    for file in _split_files(options["files"]):
+    for file in _split_file_names(options["files"]):
         values = overlay_values(values, load_values(file, keyring))
     for end, kind, _ in _SET_FLAGS:
         for text in options[f"sets_{kind}"]:
             try:
-                assign(values, text, kind, read=_read_content)
+                apply_set_assignments(values, text, kind, read=_read_content)
             except ValueError as error:
                 raise click.UsageError(f"--set{'-' if end else ''}{end}: {error}") from None
     return values
 
 
-def _split_files(files: Sequence[str]) -> list[str]:
+def _split_file_names(files: Sequence[str]) -> list[str]:
     """Split comma-separated file names such as ``a.yaml,b.yaml``, as Helm does."""
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
 

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     pass
 
 
-def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Sequence[str]) -> dict[str, str | None]:
+def _parse_name_value_pairs(
+    _context: click.Context, _parameter: click.Parameter, values: Sequence[str]
+) -> dict[str, str | None]:
     """Parse ``NAME=VALUE`` arguments. A bare NAME takes its value from the environment."""
     import os
 
@@ -24,7 +26,7 @@ def _parse_pair(_context: click.Context, _parameter: click.Parameter, values: Se
     return {name: value if equals else os.environ.get(name) for name, equals, value in pairs}
 
 
-def _add_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
+def _add_ignored_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
     """Accept and ignore the `docker build` flags whose behaviour is fixed here.
 
     All steps are always printed, and the image is always stored in the cluster.
@@ -41,10 +43,20 @@ def _add_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
 )
 @click.option("--file", "-f", "dockerfile", type=click.Path(path_type=Path), help="Dockerfile (default: that in PATH).")
 @click.option(
-    "--build-arg", "args", multiple=True, callback=_parse_pair, metavar="NAME=VALUE", help="Argument (repeatable)."
+    "--build-arg",
+    "args",
+    multiple=True,
+    callback=_parse_name_value_pairs,
+    metavar="NAME=VALUE",
+    help="Argument (repeatable).",
 )
 @click.option(
-    "--label", "labels", multiple=True, callback=_parse_pair, metavar="NAME=VALUE", help="Label (repeatable)."
+    "--label",
+    "labels",
+    multiple=True,
+    callback=_parse_name_value_pairs,
+    metavar="NAME=VALUE",
+    help="Label (repeatable).",
 )
 @click.option("--target", default="", help="Stage to build (default: the last).")
 @click.option(
@@ -53,7 +65,7 @@ def _add_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
 @click.option("--no-cache", is_flag=True, help="Run all steps again.")
 @click.option("--pull", is_flag=True, help="Ask the registries for newer base images.")
 @click.option("--quiet", "-q", is_flag=True, help="Print only the digest.")
-@_add_docker_flags
+@_add_ignored_docker_flags
 @pass_session
 def build(
     session: Session,
@@ -67,7 +79,7 @@ def build(
     **options: Any,
 ) -> None:
     """Build an image from the Dockerfile in PATH on a node. All nodes can then run it."""
-    from hivemind.deploying.build_context import read_context
+    from hivemind.deploying.build_context import read_build_context
     from hivemind.deploying.image_build import run_build
     from hivemind.progress.events import print_event
 
@@ -75,7 +87,7 @@ def build(
     wanted = {"args": args, "labels": {name: value or "" for name, value in labels.items()}, **options}
     wanted["platform"] = ",".join(dict.fromkeys(platforms))
     report = (lambda event: None) if quiet else print_event
-    digest = session.run(partial(run_build, read_context(path.absolute(), given), tags, wanted, report))
+    digest = session.run(partial(run_build, read_build_context(path.absolute(), given), tags, wanted, report))
     if quiet:
         click.echo(digest)
     else:

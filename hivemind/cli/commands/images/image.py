@@ -11,8 +11,8 @@ from hivemind.cli.commands.images.build import build
 from hivemind.cli.commands.images.push import push
 from hivemind.cli.commands.images.scan import scan
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
+from hivemind.cli.templates.list_view import Row, as_list_command
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each_name
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
 
@@ -60,17 +60,17 @@ image.add_command(scan)
 
 @image.command()
 @_all_or_one
-@list_options(_COLUMNS, readable=lambda row: _format_row(row))
+@as_list_command(_COLUMNS, readable=lambda row: _format_row(row))
 def ls(session: Session, node: str | None) -> Sequence[Row]:
     """List images."""
-    rows = fetch_all_rows(session, "/images", "images", node=_choose_node(node))
+    rows = fetch_all_rows(session, "/images", "images", node=_to_node_filter(node))
     if session.output == "table":
         for name in rows[0]["unanswered"] if rows else ():
             click.echo(f"warning: node {name} did not respond", err=True)
-    return rows if node is not None else [*rows, *_list_only_held(session, rows)]
+    return rows if node is not None else [*rows, *_list_registry_only_images(session, rows)]
 
 
-def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
+def _list_registry_only_images(session: Session, rows: Sequence[Row]) -> list[Row]:
     """Return table rows for images that are in the cluster's registry but not on any node's container engine."""
     present = {name for row in rows for name in row["names"]}
     return [
@@ -92,7 +92,7 @@ def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
 
 
 @image.command()
-@list_options(_HELD, readable=lambda row: _format_row({**row, "names": [row["name"]]}))
+@as_list_command(_HELD, readable=lambda row: _format_row({**row, "names": [row["name"]]}))
 def held(session: Session) -> Sequence[Row]:
     """List the images stored in the cluster: those built on a node or pushed."""
     return fetch_all_rows(session, "/images/held", "images")
@@ -110,10 +110,10 @@ def rm(session: Session, image: Sequence[str]) -> None:
     async def one(client: AsyncRequests, name: str) -> Any:
         return await client.post("/images/remove", {"image": name, "namespace": session.namespace or "default"})
 
-    run_for_each(session, image, one)
+    run_for_each_name(session, image, one)
 
 
-def _choose_node(node: str | None) -> str | None:
+def _to_node_filter(node: str | None) -> str | None:
     return None if node == "all" else node
 
 
@@ -132,32 +132,32 @@ def pull(session: Session, image: str, node: str | None) -> None:
     """Pull an image on the nodes, with the namespace's registry logins."""
     import trio
 
-    from hivemind.terminal.progress import Bar, show_bar
+    from hivemind.terminal.progress import ProgressBar, show_bar
 
-    body = {"image": image, "node": _choose_node(node), "namespace": session.namespace or "default"}
+    body = {"image": image, "node": _to_node_filter(node), "namespace": session.namespace or "default"}
     body = {name: value for name, value in body.items() if value is not None}
 
-    async def follow(client: Client, shown: Bar) -> None:
+    async def follow(client: Client, shown: ProgressBar) -> None:
         sizes: dict[tuple[str, str], int] = {}
         while True:
             await trio.sleep(_PROGRESS_INTERVAL_S)
-            pulls = (await client.get("/images/pulls", node=_choose_node(node)))["pulls"]
-            done, total = sum_pulls(pulls, sizes)
+            pulls = (await client.get("/images/pulls", node=_to_node_filter(node)))["pulls"]
+            done, total = sum_pull_progress(pulls, sizes)
             if total:
                 shown.update(done // _MEBIBYTE, total // _MEBIBYTE, f"{image}, MiB")
 
     async def work(client: Client) -> Any:
         with show_bar(image) as shown:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_follow_if_possible, follow, client, shown)
+                nursery.start_soon(_show_progress_best_effort, follow, client, shown)
                 answer = await client.request("POST", "/images/pull", body=body, timeout_s=_PULL_TIMEOUT_S)
                 nursery.cancel_scope.cancel()
         return answer.data
 
-    _finish(session, session.run(work))
+    _report_node_results(session, session.run(work))
 
 
-def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
+def sum_pull_progress(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], int]) -> tuple[int, int]:
     """Return the downloaded bytes and the total bytes of all pulls.
 
     Finished pulls disappear from `pulls`, so `sizes` accumulates the size of every pull across calls.
@@ -167,7 +167,7 @@ def sum_pulls(pulls: Sequence[Mapping[str, Any]], sizes: dict[tuple[str, str], i
     return sum(current.get(pull, size) for pull, size in sizes.items()), sum(sizes.values())
 
 
-async def _follow_if_possible(follow: Any, client: Client, shown: Any) -> None:
+async def _show_progress_best_effort(follow: Any, client: Client, shown: Any) -> None:
     """Show the progress of pulls on a best-effort basis.
 
     If the progress cannot be read, the pull continues without it.
@@ -191,16 +191,16 @@ def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -
     Keeps the images of containers and jobs, and images of app revisions that are in no registry.
     """
     body: dict[str, Any] = {"all": everything, "dry_run": dry_run}
-    if _choose_node(node) is not None:
+    if _to_node_filter(node) is not None:
         body["node"] = node
     answer = session.ask(lambda client: client.post("/images/prune", body))
     if session.output == "table" and answer["removed"]:
         show(session.output, [_format_row(row) for row in answer["removed"]], _REMOVED)
         click.echo(f"{answer['freed'] / _MEBIBYTE:.1f} MiB {'would be freed' if dry_run else 'freed'}")
-    _finish(session, answer)
+    _report_node_results(session, answer)
 
 
-def _finish(session: Session, answer: dict[str, Any]) -> None:
+def _report_node_results(session: Session, answer: dict[str, Any]) -> None:
     """Print the API's response. Exits with 1 if any node failed."""
     if session.output == "table":
         click.echo(answer["message"])

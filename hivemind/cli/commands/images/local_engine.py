@@ -54,8 +54,8 @@ class LocalEngine:
         Engines delete an image when its last tag is removed. So an image without other tags also gets the permanent tag
         `lasting`. If that tag is taken, the image keeps `name` afterwards.
         """
-        before = self._find(name)
-        has_another = bool(self._inspect_image(image_id).get("RepoTags")) or self._assign_name(image_id, lasting)
+        before = self._find_image_id(name)
+        has_another = bool(self._inspect_image(image_id).get("RepoTags")) or self._tag_if_unused(image_id, lasting)
         self._tag(image_id, name)
         try:
             yield
@@ -93,17 +93,17 @@ class LocalEngine:
         found: dict[str, Any] = self._request_json("GET", f"/images/{_quote_name(name)}/json")
         return found
 
-    def _find(self, name: str) -> str:
+    def _find_image_id(self, name: str) -> str:
         """Return the id of the image with this name; "" if there is none."""
         try:
             return self.fetch_image_id(name)
         except ImageNotFound:
             return ""
 
-    def _assign_name(self, image_id: str, name: str) -> bool:
+    def _tag_if_unused(self, image_id: str, name: str) -> bool:
         """Tag an image as `name`. Return False if another image has that tag, or the engine rejects it."""
         try:
-            if self._find(name):
+            if self._find_image_id(name):
                 return False
             self._tag(image_id, name)
         except EngineUnavailable:

@@ -21,7 +21,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import Basic
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 from runtime.registry.messages import LOOPBACK_HEADER, TOKEN_USER
 
 if TYPE_CHECKING:
@@ -55,22 +55,24 @@ def push(session: Session, image: str, name: str | None) -> None:
     try:
         # Podman does not report the digest that it pushed.
         digest = (
-            _push(session, session.credentials, image, name or image) or _find_held_digest(session, name or image) or ""
+            _push(session, session.credentials, image, name or image)
+            or _find_cluster_image_digest(session, name or image)
+            or ""
         )
     except ImageNotFound as error:
         # The image may already be in the cluster, because `image build` stores images there directly.
-        held = _find_held_digest(session, image) if name is None else None
+        held = _find_cluster_image_digest(session, image) if name is None else None
         if held is None:
             raise click.ClickException(str(error)) from None
         digest = held
-        print_remark(f"the cluster already has {tagged(image)}")
+        print_note(f"the cluster already has {tagged(image)}")
     except EngineError as error:
         hint = _REMOTE_ENGINE_HINT if isinstance(error, ImagePullFailed) and "connection refused" in str(error) else ""
         raise click.ClickException(f"{error}{hint}") from None
     show(session.output, {"image": tagged(name or image), "digest": digest})
 
 
-def _find_held_digest(session: Session, image: str) -> str | None:
+def _find_cluster_image_digest(session: Session, image: str) -> str | None:
     """Return the digest of an image in the cluster's registry, or None if it is not there."""
     namespace = session.namespace or DEFAULT
     held = {
@@ -98,7 +100,7 @@ def _open_registry(session: Session, credentials: Credentials) -> Iterator[Regis
     from runtime.engine.registry_login import RegistryLogin
 
     link = session.link
-    server = session.ask(_find_server, anonymous=True) if len(link.servers) > 1 else link.servers[0]
+    server = session.ask(_find_responding_server, anonymous=True) if len(link.servers) > 1 else link.servers[0]
     address = _find_local_registry(server, credentials, link.ca)
     if address:
         given = credentials if isinstance(credentials, Basic) else Basic(TOKEN_USER, credentials.token)
@@ -110,7 +112,7 @@ def _open_registry(session: Session, credentials: Credentials) -> Iterator[Regis
         yield RegistryLogin(place=address, username="", password="", source="")
 
 
-async def _find_server(client: AsyncRequests) -> str:
+async def _find_responding_server(client: AsyncRequests) -> str:
     """Return the first server that responds."""
     await client.request("GET", "/health")
     return client.server

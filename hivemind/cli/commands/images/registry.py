@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.password_input import password_stdin_option, read_password
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.inputs.password_input import password_stdin_option, read_password_from_stdin
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
@@ -52,8 +52,8 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
 
     async def store(client: AsyncRequests) -> Any:
         if check:
-            await _check(client, place, username, password)
-        before = await _find_login(client, session, place)
+            await _verify_registry_login(client, place, username, password)
+        before = await _find_login_secret(client, session, place)
         body = {"value": password, "host": place, "username": username}
         if before is not None:
             return await client.put(f"{_PATH}/{path_part(before)}", body)
@@ -69,10 +69,10 @@ def _get_password(*, from_stdin: bool) -> str:
         if not sys.stdin.isatty():
             raise click.UsageError("expected --password-stdin, because standard input is not a terminal")
         return str(click.prompt("Password", hide_input=True, err=True))
-    return read_password()
+    return read_password_from_stdin()
 
 
-async def _check(client: AsyncRequests, place: str, username: str, password: str) -> None:
+async def _verify_registry_login(client: AsyncRequests, place: str, username: str, password: str) -> None:
     """Verify credentials at their registry.
 
     Raises ApiError if the registry rejects them. Prints a warning if they cannot be checked.
@@ -87,7 +87,7 @@ async def _check(client: AsyncRequests, place: str, username: str, password: str
         click.echo(f"warning: the credentials were not checked: {error}", err=True)
 
 
-async def _find_login(client: AsyncRequests, session: Session, place: str) -> str | None:
+async def _find_login_secret(client: AsyncRequests, session: Session, place: str) -> str | None:
     """Return the name of the secret with the credentials for `place` in the session's namespace, or None."""
     namespace = session.namespace or "default"
     data = await client.get(_PATH, type="registry", host=place, namespace=namespace)
@@ -95,7 +95,7 @@ async def _find_login(client: AsyncRequests, session: Session, place: str) -> st
 
 
 @registry.command()
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List registry logins, without passwords."""
     return fetch_all_rows(session, _PATH, "secrets", type="registry")
@@ -111,7 +111,7 @@ def logout(session: Session, host: str) -> None:
     place = normalize_registry_prefix(host)
 
     async def delete(client: AsyncRequests) -> Any:
-        name = await _find_login(client, session, place)
+        name = await _find_login_secret(client, session, place)
         if name is None:
             raise click.ClickException(f"namespace {session.namespace or 'default'!r} has no credentials for {place}")
         return await client.delete(f"{_PATH}/{path_part(name)}")

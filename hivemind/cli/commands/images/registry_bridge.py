@@ -56,7 +56,7 @@ async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_
         await trio.serve_listeners(partial(serve_connection, handler=partial(_forward, cluster)), listeners)
 
 
-async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
+async def _coalesce_chunks(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
     """Join small chunks into larger ones.
 
     The engine sends 32 KiB at a time, and each chunk costs both sides the same CPU time regardless of its size.
@@ -74,7 +74,7 @@ async def _coalesce(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
 async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryResponse:
     """Forward a request from the engine to the cluster, and return the response."""
     headers = {name: value for name, value in request.headers.items() if name in _FORWARDED_REQUEST_HEADERS}
-    content = _coalesce(request.body) if request.method in ("POST", "PUT", "PATCH") else None
+    content = _coalesce_chunks(request.body) if request.method in ("POST", "PUT", "PATCH") else None
     try:
         answer = await cluster.request(
             request.method, request.path, params=request.query, headers=headers, content=content

@@ -51,7 +51,7 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
         if SEVERITIES.index(one["severity"].lower()) >= least and (one["fixed_version"] or not ignore_unfixed)
     ]
     if session.output == "table":
-        _print(answer, shown)
+        _print_scan_result(answer, shown)
     else:
         show(session.output, {**answer, "vulnerabilities": shown})
     own_rule = severity is not None or ignore_unfixed
@@ -59,7 +59,7 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
         raise SystemExit(ExitCode.VULNERABLE)
 
 
-def _print(answer: dict[str, Any], shown: list[dict[str, Any]]) -> None:
+def _print_scan_result(answer: dict[str, Any], shown: list[dict[str, Any]]) -> None:
     if shown:
         show("table", shown, _COLUMNS)
     counts = ", ".join(f"{number} {name}" for name, number in answer["severities"].items() if number)

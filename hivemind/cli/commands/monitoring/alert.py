@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import name_from
+from consensus.model.namespace import make_valid_name
 from consensus.model.quantity import duration_s
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
@@ -49,7 +49,7 @@ def _make_row(row: Row) -> Row:
 
 
 @alert.command("ls")
-@list_options(_COLUMNS, readable=_make_row, qualified=True)
+@as_list_command(_COLUMNS, readable=_make_row, qualified=True)
 def ls(session: Session) -> list[Row]:
     """List active alerts, newest first."""
     alerts, params = fetch_all_rows(session, "/alerts", "alerts"), click.get_current_context().params
@@ -85,7 +85,7 @@ def _parse_silence_end(_context: click.Context, _parameter: click.Parameter, val
 def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
     """Silence an alert: send no notifications for some time."""
     found = session.ask(lambda client: client.get(f"/alerts/{path_part(alert_id)}"))
-    name = name_from(found["id"])
+    name = make_valid_name(found["id"])
     body = {
         "name": name,
         "kind": found["kind"],

@@ -58,16 +58,16 @@ def events(
             show(session.output, found)
         else:
             for event in found:
-                _print(session.output, event)
+                _print_event(session.output, event)
         return rows[-1]["id"] if rows else since
 
     async def live(client: Client) -> None:
         begin = since if first is None else await past(client)
-        stream = client.events(types=_split(types), resources=_split(resources), since=begin)
+        stream = client.events(types=_split_comma_list(types), resources=_split_comma_list(resources), since=begin)
         async with aclosing(stream):
             async for event in stream:
                 if event.type != "heartbeat":
-                    _print(session.output, {"id": event.id, "type": event.type, "data": event.data})
+                    _print_event(session.output, {"id": event.id, "type": event.type, "data": event.data})
 
     try:
         if follow:
@@ -94,11 +94,11 @@ def _parse_time(text: str | None) -> str | None:
         raise click.UsageError(f"expected RFC 3339, Unix seconds, or a time ago such as 10m, got {text!r}") from error
 
 
-def _split(text: str | None) -> list[str]:
+def _split_comma_list(text: str | None) -> list[str]:
     return [part.strip() for part in (text or "").split(",") if part.strip()]
 
 
-def _print(output: str, event: dict[str, Any]) -> None:
+def _print_event(output: str, event: dict[str, Any]) -> None:
     if output == "yaml":
         click.echo("---\n" + format_yaml(event), nl=False)
         return

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.app_selector import fetch_labelled_apps
-from hivemind.cli.connection.session import Session, details_options
+from hivemind.cli.connection.session import Session, pass_session_with_name_output
 from hivemind.cli.output.replication import format_volume
-from hivemind.cli.templates.list_view import ListView, Row, list_options
-from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each
+from hivemind.cli.templates.list_view import ListView, Row, as_list_command
+from hivemind.cli.templates.logs import LogSource, add_log_options, print_all_logs
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.terminal.readable import format_size
 
@@ -55,7 +55,7 @@ _CONTAINER_ID = re.compile(r".+\.\d+\.[0-9a-f]{10}")
 @click.argument("name", nargs=-1)
 @click.option("--selector", "-l", metavar="KEY=VALUE", help="Include apps with this label.")
 @click.option("--all-containers", is_flag=True, help="Include init containers and sidecars.")
-@log_options
+@add_log_options
 def logs(session: Session, name: Sequence[str], selector: str | None, all_containers: bool, **options: Any) -> None:
     """Show the logs of apps, containers, and the newest runs of jobs.
 
@@ -69,19 +69,21 @@ def logs(session: Session, name: Sequence[str], selector: str | None, all_contai
         raise click.UsageError("Missing argument 'NAME...'.")
 
     async def found(client: AsyncRequests) -> list[LogSource]:
-        sources = [await _find_log(client, each, previous=options["previous"]) for each in dict.fromkeys(name)]
+        sources = [await _find_log_source(client, each, previous=options["previous"]) for each in dict.fromkeys(name)]
         return (
-            sources if not all_containers else [each for one in sources for each in await _add_side_logs(client, one)]
+            sources
+            if not all_containers
+            else [each for one in sources for each in await _add_sidecar_log_sources(client, one)]
         )
 
     print_all_logs(session, session.ask(found), **options)
 
 
-async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogSource:
+async def _find_log_source(client: AsyncRequests, name: str, *, previous: bool) -> LogSource:
     from hivemind.client import ApiError
 
     try:
-        kind, found = await _find(client, name, ("app", "job", "container"))
+        kind, found = await _find_resource_by_name(client, name, ("app", "job", "container"))
     except ApiError as error:
         # Nodes keep the logs of removed containers, including those of deleted apps.
         is_id = _CONTAINER_ID.fullmatch(name) is not None
@@ -89,13 +91,13 @@ async def _find_log(client: AsyncRequests, name: str, *, previous: bool) -> LogS
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.progress.run_progress import get_newest_run
+        from hivemind.progress.run_progress import get_newest_run_id
 
-        return LogSource(("jobs", name, "runs", get_newest_run(found)))
+        return LogSource(("jobs", name, "runs", get_newest_run_id(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")
 
 
-async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSource]:
+async def _add_sidecar_log_sources(client: AsyncRequests, source: LogSource) -> list[LogSource]:
     """Return `source` together with the log sources of its init containers and sidecars."""
     kind, name = source.owner[:2]
     if kind == "jobs":
@@ -113,7 +115,7 @@ async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSo
     "--format", "-f", "template", metavar="TEMPLATE", help="Print only these fields, such as '{{.image}} {{.status}}'."
 )
 @click.option("--type", "kind", type=click.Choice(list(_KINDS)), help="Look only for this resource type.")
-@details_options
+@pass_session_with_name_output
 def inspect(session: Session, name: Sequence[str], template: str | None, kind: str | None) -> None:
     """Show an app, job, container, node, service, volume or stack.
 
@@ -121,12 +123,12 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
     """
 
     async def work(client: AsyncRequests, name: str) -> Any:
-        noun, details = await _find(client, name, (kind,) if kind else tuple(_KINDS))
+        noun, details = await _find_resource_by_name(client, name, (kind,) if kind else tuple(_KINDS))
         is_read = noun == "volume" and template is None and session.output == "table"
         return format_volume(details) if is_read else details
 
     if template is None:
-        run_for_each(session, name, work)
+        run_for_each_name(session, name, work)
         return
 
     async def all_of(client: AsyncRequests) -> list[Row]:
@@ -135,7 +137,7 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
     ListView.from_template(template).print(session.output, session.ask(all_of))
 
 
-async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
+async def _find_resource_by_name(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
     """Return the type and details of the first resource with this name among `kinds`. Raises ApiError."""
     from hivemind.client import ApiError
 
@@ -153,7 +155,7 @@ async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple
 
 @click.command(short_help="Show the resource usage of containers.")
 @click.argument("name", nargs=-1)
-@list_options(_USAGE, readable=lambda row: _format_row(row))
+@as_list_command(_USAGE, readable=lambda row: _format_row(row))
 def stats(session: Session, name: Sequence[str]) -> list[Row]:
     """Show the resource usage of all containers, or of the given apps and containers.
 
@@ -161,7 +163,7 @@ def stats(session: Session, name: Sequence[str]) -> list[Row]:
     """
     found = session.ask(lambda client: _fetch_metrics(client, session.namespace))
     if any(row["metrics"] is None for row in found):
-        remembered = session.ask(_fetch_history)
+        remembered = session.ask(_fetch_metrics_from_history)
         found = [{**row, "metrics": row["metrics"] or remembered.get(row["id"])} for row in found]
     rows = [row for row in found if row["metrics"] is not None]
     return [row for row in rows if not name or not _names(row).isdisjoint(name)]
@@ -179,7 +181,7 @@ async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[R
             return found
 
 
-async def _fetch_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
+async def _fetch_metrics_from_history(client: AsyncRequests) -> dict[str, dict[str, Any]]:
     """Return each container's latest metrics from the nodes' history.
 
     This is the fallback for containers whose live metrics did not arrive in time.

@@ -13,16 +13,16 @@ from msgspec.structs import replace
 
 from hivemind.cli.commands.backups.status import print_backup_summary
 from hivemind.cli.connection.app_selector import fetch_labelled_apps
-from hivemind.cli.connection.link import are_local
+from hivemind.cli.connection.link import are_all_loopback_http
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.installed_version import read_installed_version
-from hivemind.cli.waits.waiting_operations import fetch_waits
+from hivemind.cli.waits.waiting_operations import describe_waiting_operations
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, print_remark
+from hivemind.terminal.remarks import ExitCode, print_note
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -61,12 +61,12 @@ def status(session: Session) -> None:
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
     if health["leader"] is None:
         advice = loss["message"] if loss else "start the machines that are down, or see `hivemind help recovery`"
-        print_remark(escape_controls(f"there is no leader: {advice}"))
-        print_remark("until then, apps on replicated volumes are fenced unless their node reaches all their replicas")
+        print_note(escape_controls(f"there is no leader: {advice}"))
+        print_note("until then, apps on replicated volumes are fenced unless their node reaches all their replicas")
     elif session.credentials is not None:
         print_backup_summary(session)
-        for line in session.ask(fetch_waits):
-            print_remark(line)
+        for line in session.ask(describe_waiting_operations):
+            print_note(line)
         if alerts:
             _print_alerts(alerts)
 
@@ -93,9 +93,9 @@ def _print_alerts(alerts: list[dict[str, Any]]) -> None:
         title, text = alert.get("title") or "", describe_alert(alert)
         is_repeated = text.lower().startswith(title.lower())
         words = [describe_alert_group(group)] if group[1:] else [text] if is_repeated else [title, text]
-        print_remark(escape_controls(": ".join(filter(None, (alert["severity"], *words)))))
+        print_note(escape_controls(": ".join(filter(None, (alert["severity"], *words)))))
     if more := sum(map(len, groups[_MAX_LISTED_ALERTS:])):
-        print_remark(f"and {more} more: `hivemind alert ls`")
+        print_note(f"and {more} more: `hivemind alert ls`")
 
 
 def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
@@ -123,14 +123,14 @@ def wait(
     if selector is not None:
         app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
-        from hivemind.progress.run_progress import wait_for_newest
+        from hivemind.progress.run_progress import wait_for_newest_run
 
         for name in app:
-            wait_for_newest(session, name, 300.0 if timeout is None else timeout)
+            wait_for_newest_run(session, name, 300.0 if timeout is None else timeout)
     elif app:
         from hivemind.progress.app_progress import wait_for_replicas
 
-        for name in [_resolve_app(session, each) for each in app]:
+        for name in [_resolve_app_name(session, each) for each in app]:
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
             click.echo(f"{name} is ready")
     else:
@@ -138,7 +138,7 @@ def wait(
         _wait_for_nodes(replace(session, fails_over=False), nodes, 30.0 if timeout is None else timeout)
 
 
-def _resolve_app(session: Session, name: str) -> str:
+def _resolve_app_name(session: Session, name: str) -> str:
     """Resolve a container name such as ``web-1`` to its app. Other names are returned unchanged."""
     if _CONTAINER.fullmatch(name) is None:
         return name
@@ -160,7 +160,7 @@ def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
         try:
             return await client.request("GET", "/health")
         except UntrustedServer:
-            if not are_local(session.servers):
+            if not are_all_loopback_http(session.servers):
                 raise
         # After `admin restore` this machine's cluster has a new CA, and scripts wait before they log in again. The
         # request needs no credentials.

@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.logs import parse_time_option
 from hivemind.terminal.readable import format_size
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _COLUMNS = {
     "NAME": "name",
@@ -39,7 +39,7 @@ _MIN_STEP_S = 15
 @click.option("--by", type=click.Choice(["node", "app", "container"]), help="Group the rows by this (default: node).")
 @click.option("--node", help="Only usage on this node.")
 @click.option("--since", default="1h", callback=parse_time_option, help="Start time, at most 6h ago (default: 1h).")
-@list_options(_COLUMNS, readable=lambda row: _format_row(row))
+@as_list_command(_COLUMNS, readable=lambda row: _format_row(row))
 def usage(session: Session, app: str | None, by: str | None, node: str | None, since: str) -> list[Row]:
     """Show recent CPU, memory and network usage of all nodes, or of an app's containers.
 
@@ -53,7 +53,7 @@ def usage(session: Session, app: str | None, by: str | None, node: str | None, s
         lambda client: client.get("/history", by=by, app=app, node=node, since=since, step=f"{step_s}s")
     )
     for problem in answer["problems"]:
-        print_remark(f"The usage data of {problem['node_id']} is missing: {problem['message']}")
+        print_note(f"The usage data of {problem['node_id']} is missing: {problem['message']}")
     return list(answer["series"])
 
 
@@ -63,7 +63,7 @@ def _format_row(row: dict[str, Any]) -> dict[str, Any]:
         **row,
         "cpu_now": f"{cpu[-1]:.2f}" if cpu else None,
         "cpu_peak": f"{max(cpu):.2f}" if cpu else None,
-        "graph": draw_graph(row["cpu"]),
+        "graph": draw_sparkline(row["cpu"]),
         "memory_now": _format_peak(memory[-1:]),
         "memory_peak": _format_peak(memory),
         "received": _format_peak(_drop_missing(row["network_rx"])[-1:]),
@@ -90,7 +90,7 @@ def _format_peak(values: list[float]) -> str | None:
     return format_size(max(values)) if values else None
 
 
-def draw_graph(values: list[float | None]) -> str:
+def draw_sparkline(values: list[float | None]) -> str:
     """Return a sparkline of `values`, scaled to the highest. Missing values are shown as dots."""
     highest = max(_drop_missing(values), default=0.0)
     if highest <= 0:

@@ -8,7 +8,7 @@ from hivemind.cli.commands.cluster.cloud import parse_pairs
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.progress.polling import poll_until
@@ -36,11 +36,11 @@ def address() -> None:
     """
 
 
-def _add_standby(row: Row) -> Row:
+def _add_standby_column(row: Row) -> Row:
     return {**row, "standby": [each["node_id"] for each in row["candidates"] if each["state"] == "standby"]}
 
 
-add_list(address, "/addresses", "addresses", _COLUMNS, "List floating addresses.", row=_add_standby)
+add_list_command(address, "/addresses", "addresses", _COLUMNS, "List floating addresses.", row=_add_standby_column)
 add_request(address, "info", "GET", "/addresses/{address}", "Show a floating address and its candidate nodes.")
 
 

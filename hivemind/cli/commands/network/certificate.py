@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.inputs.data_source import DATA_FILE
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list, add_request, run_for_each
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 
@@ -42,13 +42,13 @@ def certificate() -> None:
     """
 
 
-add_list(certificate, _PATH, "certificates", _COLUMNS, "List certificates.")
+add_list_command(certificate, _PATH, "certificates", _COLUMNS, "List certificates.")
 
 
 @certificate.command()
 @click.argument("name", **MULTIPLE_NAMES)
 @click.option("--pem", is_flag=True, help="Print only the certificate chain, in PEM.")
-@details_options
+@pass_session_with_name_output
 def info(session: Session, name: Sequence[str], pem: bool) -> None:
     """Show a certificate's subject, domains, issuer and dates."""
 
@@ -64,7 +64,7 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
         return {**_FIRST, **answer, **describe_certificate(chain)}
 
     if not pem:
-        run_for_each(session, name, work)
+        run_for_each_name(session, name, work)
         return
 
     async def chains(client: AsyncRequests) -> list[str]:
@@ -73,7 +73,7 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
     click.echo("".join(session.ask(chains)), nl=False)
 
 
-def _read_contents(certificate: Path, key: Path | None) -> dict[str, Any]:
+def _read_certificate_files(certificate: Path, key: Path | None) -> dict[str, Any]:
     # Imported lazily, because cryptography takes a tenth of a second to import.
     from hivemind.cli.commands.network.certificate_files import read_pem
 
@@ -92,7 +92,7 @@ def add(session: Session, name: str, certificate: Path, key: Path | None) -> Non
     CERTIFICATE includes the intermediate certificates. KEY is the private key, unless it is in the same file. The
     formats are PEM, DER and PKCS #12 (`.pfx`); a passphrase is prompted for.
     """
-    body = {"name": name, **_read_contents(certificate, key)}
+    body = {"name": name, **_read_certificate_files(certificate, key)}
     show(session.output, session.ask(lambda client: client.post(_PATH, body)))
 
 
@@ -103,7 +103,7 @@ def add(session: Session, name: str, certificate: Path, key: Path | None) -> Non
 @pass_session
 def update(session: Session, name: str, certificate: Path, key: Path | None) -> None:
     """Replace an uploaded certificate, with immediate effect."""
-    body = _read_contents(certificate, key)
+    body = _read_certificate_files(certificate, key)
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 

@@ -38,7 +38,7 @@ def read_pem(file: Path) -> str:
     except ValueError:
         text = ""
     if "-----BEGIN " in text:
-        return _ENCRYPTED.sub(lambda block: _decrypt(block[0], file), text)
+        return _ENCRYPTED.sub(lambda block: _decrypt_private_key(block[0], file), text)
     if text:
         raise click.UsageError(f"{file}: expected a certificate or a key in PEM, which begins with -----BEGIN")
     return _convert_der(data) or _convert_pkcs12(data, file)
@@ -54,7 +54,7 @@ def describe_certificate(chain: str) -> dict[str, str]:
     }
 
 
-def _decrypt(block: str, file: Path) -> str:
+def _decrypt_private_key(block: str, file: Path) -> str:
     try:
         key = serialization.load_pem_private_key(block.encode(), _ask_passphrase(file).encode())
     except ValueError as error:

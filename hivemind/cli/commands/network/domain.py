@@ -11,12 +11,12 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.specs.stack_members import find_stack
+from hivemind.cli.specs.stack_members import find_owning_stack
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -42,12 +42,12 @@ def domain() -> None:
     """
 
 
-def _add_answering(row: Row) -> Row:
+def _add_serving_nodes_column(row: Row) -> Row:
     apps = row["apps"] or ["(dashboard and API)"]
     return {"status": None, **row, "apps": apps, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
 
 
-add_list(domain, "/domains", "domains", _COLUMNS, "List domains.", row=_add_answering)
+add_list_command(domain, "/domains", "domains", _COLUMNS, "List domains.", row=_add_serving_nodes_column)
 add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its routes, certificate and nodes.")
 
 
@@ -74,14 +74,14 @@ def add(
     """
     # Imported lazily, because the flags of `app update` are slow to import.
     from hivemind.cli.commands.apps.update import roll_out
-    from hivemind.cli.specs.route_forms import add_domains
+    from hivemind.cli.specs.route_forms import apply_domain_flags
 
     spec = session.run(lambda client: client.app_spec(app))
     before = spec.get("routes") or []
-    stack = find_stack(spec)
+    stack = find_owning_stack(spec)
     if save and stack:
         spec["routes"] = [*_fetch_unused_routes(session, stack), *before]
-    add_domains(spec, [route])
+    apply_domain_flags(spec, [route])
     (new,) = spec["routes"]
     if groups:
         new["login"] = {"groups": list(groups)}
@@ -97,11 +97,11 @@ def add(
     place = new["domain"], new.get("path", "/")
     spec["routes"] = [*(each for each in before if (each["domain"], each.get("path", "/")) != place), new]
     if stack:
-        print_remark(
+        print_note(
             f"warning: the next deploy of stack {stack} removes the domain, unless its compose file has it;"
             " add --save to keep it"
         )
-    roll_out(session.narrow_to(spec), spec, detach, timeout)
+    roll_out(session.in_namespace_of_spec(spec), spec, detach, timeout)
 
 
 def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
@@ -135,7 +135,7 @@ def rm(session: Session, route: str, app: str | None, detach: bool, timeout: flo
     from hivemind.cli.commands.stacks.settings import change_settings
 
     route = route.removeprefix("https://").removeprefix("http://")
-    for stack, name in _find_owners(session, route, app):
+    for stack, name in _find_services_with_route(session, route, app):
         if stack is not None:
             changes = {"services": {name: {"remove_routes": [route]}}}
             change_settings(session, stack, changes, detach=detach, timeout=timeout)
@@ -145,14 +145,14 @@ def rm(session: Session, route: str, app: str | None, detach: bool, timeout: flo
         spec["routes"] = [each for each in routes if not matches_route(route, each["domain"], each.get("path", "/"))]
         if spec["routes"] == routes:
             raise click.ClickException(f"app {name} has no domain {route}")
-        roll_out(session.narrow_to(spec), spec, detach, timeout)
+        roll_out(session.in_namespace_of_spec(spec), spec, detach, timeout)
 
 
 async def _fetch_spec(name: str, client: Client) -> dict[str, Any]:
     return dict(await client.app_spec(name))
 
 
-def _find_owners(session: Session, route: str, app: str | None) -> list[tuple[str | None, str]]:
+def _find_services_with_route(session: Session, route: str, app: str | None) -> list[tuple[str | None, str]]:
     """Return (stack, service) for each service that has the route, or (None, app) for an app outside a stack."""
     from consensus.model.http_route import ascii_domain, matches_route
     from hivemind.cli.commands.stacks.settings import fetch_settings
@@ -186,10 +186,12 @@ def _find_owners(session: Session, route: str, app: str | None) -> list[tuple[st
         return [(session.namespace, service) for service in sorted(services)]
     if not specs:
         raise click.ClickException(f"no app serves {route}; `hivemind domain info` shows the paths of a domain")
-    return [(stack, spec["name"]) if (stack := find_stack(spec)) else (None, name) for name, spec in specs.items()]
+    return [
+        (stack, spec["name"]) if (stack := find_owning_stack(spec)) else (None, name) for name, spec in specs.items()
+    ]
 
 
-def _read_page(file: Path) -> str:
+def _read_html_page(file: Path) -> str:
     from hivemind.cli.inputs.data_source import read_file
 
     data = read_file(file)
@@ -202,7 +204,7 @@ def _read_page(file: Path) -> str:
     return text
 
 
-def _update(session: Session, name: str, changes: dict[str, object]) -> None:
+def _patch_domain(session: Session, name: str, changes: dict[str, object]) -> None:
     session.ask(lambda client: client.patch(f"/domains/{path_part(name)}", changes))
 
 
@@ -215,7 +217,7 @@ def maintenance(session: Session, name: str, switch: str) -> None:
 
     Example: hivemind domain maintenance shop.example.com on
     """
-    _update(session, name, {"maintenance": switch == "on"})
+    _patch_domain(session, name, {"maintenance": switch == "on"})
     click.echo(f"{name} is in maintenance" if switch == "on" else f"{name} is out of maintenance")
 
 
@@ -231,5 +233,5 @@ def page(session: Session, name: str, file: Path | None, reset: bool) -> None:
     """
     if (file is not None) == reset:
         raise click.UsageError("expected either FILE or --reset")
-    _update(session, name, {"page": "" if file is None else _read_page(file)})
+    _patch_domain(session, name, {"page": "" if file is None else _read_html_page(file)})
     click.echo(f"{name} has {'the built-in page' if file is None else 'your page'}")

@@ -18,7 +18,7 @@ from hivemind.client.errors import ClientError
 from hivemind.client.exec import Ended, open_port
 from hivemind.exception_groups import first_error
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 
 _TIMEOUT_S = 5.0
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([0-9]{3})")
@@ -32,31 +32,31 @@ def report_home_page(session: Session, stack: str, service: str, route: Mapping[
     own, place = session.in_namespace(stack), f"/ of {route['domain']}"
     try:
         ports = own.run(lambda client: client.app_spec(service)).get("ports") or ()
-        port = _find_port(route.get("port"), [each for each in ports if each.get("protocol", "tcp") == "tcp"])
-        status = None if port is None else run_interruptible(_request_status, own, service, port, route)
+        port = _resolve_route_port(route.get("port"), [each for each in ports if each.get("protocol", "tcp") == "tcp"])
+        status = None if port is None else run_interruptible(_fetch_home_page_status, own, service, port, route)
     except (ClientError, BaseExceptionGroup) as error:
         if not isinstance(problem := first_error(error), ClientError):
             raise
         # This is not a failure: the domain is already saved, and the user may lack permission to connect.
-        print_remark(f"note: {place} was not requested: {problem}")
+        print_note(f"note: {place} was not requested: {problem}")
         return
     if status is None:
-        print_remark(f"note: {service} sent no HTTP/1 response for {place} within {_TIMEOUT_S:g} s")
+        print_note(f"note: {service} sent no HTTP/1 response for {place} within {_TIMEOUT_S:g} s")
     elif status < 400:
-        print_remark(f"{service} responds to {place} with status {status}.")
+        print_note(f"{service} responds to {place} with status {status}.")
     else:
         hint = "; it may not allow this host name, as with Django's ALLOWED_HOSTS" * (status in (400, 403, 421))
         warn(f"{service} responds to {place} with status {status}{hint}; see `hivemind logs {service} -n {stack}`")
 
 
-def _find_port(wanted: int | str | None, ports: list[Mapping[str, Any]]) -> int | None:
+def _resolve_route_port(wanted: int | str | None, ports: list[Mapping[str, Any]]) -> int | None:
     """Resolve a route's port to a number. It may be given as a name, or omitted if the app has only one port."""
     if isinstance(wanted, int):
         return wanted
     return next((each["container_port"] for each in ports if wanted in (None, each.get("name"))), None)
 
 
-async def _request_status(session: Session, service: str, port: int, route: Mapping[str, Any]) -> int | None:
+async def _fetch_home_page_status(session: Session, service: str, port: int, route: Mapping[str, Any]) -> int | None:
     """Request ``/`` and return the HTTP status, or None if no valid response arrives in time.
 
     Raises ClientError, possibly inside an exception group.

@@ -6,7 +6,7 @@ import click
 
 from consensus.model.network import Encryption
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.verbs import add_request
 from hivemind.terminal.printing import show
 
@@ -25,7 +25,7 @@ def overlay() -> None:
 
 
 @overlay.command("ls")
-@list_options(_COLUMNS)
+@as_list_command(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List each node's subnet and overlay status."""
     return list(session.ask(lambda client: client.get("/overlay"))["nodes"])

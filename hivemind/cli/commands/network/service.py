@@ -12,7 +12,7 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.short_forms import split_port_mode
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 
@@ -75,7 +75,7 @@ def _add_endpoint_count(row: Row) -> Row:
     return {**row, "endpoint_count": len(row["endpoints"])}
 
 
-add_list(service, "/services", "services", _COLUMNS, "List services.", row=_add_endpoint_count)
+add_list_command(service, "/services", "services", _COLUMNS, "List services.", row=_add_endpoint_count)
 add_request(service, "info", "GET", "/services/{name}", "Show a service and its endpoints.")
 
 
@@ -85,8 +85,8 @@ add_request(service, "info", "GET", "/services/{name}", "Show a service and its 
 @pass_session
 def create(session: Session, name: str, **options: Any) -> None:
     """Create a service for fixed addresses, or for several apps."""
-    body = {**_make_body(**options), "name": name}
-    session = session.narrow_to(body)
+    body = {**_make_service_body(**options), "name": name}
+    session = session.in_namespace_of_spec(body)
     show(session.output, session.ask(lambda client: client.post("/services", body)))
 
 
@@ -96,15 +96,15 @@ def create(session: Session, name: str, **options: Any) -> None:
 @pass_session
 def update(session: Session, name: str, **options: Any) -> None:
     """Update the given load balancing settings of a service."""
-    body = _make_body(**options)
-    session = session.narrow_to(body)
+    body = _make_service_body(**options)
+    session = session.in_namespace_of_spec(body)
     show(session.output, session.ask(lambda client: client.put(f"/services/{path_part(name)}", body)))
 
 
 add_request(service, "delete", "DELETE", "/services/{name}", "Delete an unused service.")
 
 
-def _make_body(
+def _make_service_body(
     file: Path | None,
     strategy: str | None,
     affinity: str | None,

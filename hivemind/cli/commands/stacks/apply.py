@@ -8,10 +8,10 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.volumes.losses import accept_yes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.deploying.manifests import limit_files, read_documents
+from hivemind.deploying.manifests import limit_total_document_size, read_documents
 from hivemind.progress.changes import show_changes, wait_for_changes
 
 _FILES = click.option(
@@ -41,7 +41,7 @@ _FILES = click.option(
 @pass_session
 def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, timeout: float) -> None:
     """Create or update resources from Kubernetes manifests."""
-    with limit_files():
+    with limit_total_document_size():
         objects = [document for file in files for document in read_documents(file)]
     body = {"objects": objects, "dry_run": dry_run}
     if session.namespace is not None:
@@ -57,11 +57,11 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
 @click.command()
 @_FILES
 @click.option("--volumes", is_flag=True, help="Also delete the volumes and their data.")
-@accept_yes
+@add_ignored_yes_option
 @pass_session
 def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
     """Delete the resources in Kubernetes manifests. Volumes are kept unless --volumes is given."""
-    with limit_files():
+    with limit_total_document_size():
         body: dict[str, Any] = {
             "objects": [each for file in files for each in read_documents(file)],
             "volumes": volumes,

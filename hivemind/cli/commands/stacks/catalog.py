@@ -18,15 +18,15 @@ from hivemind.cli.commands.stacks.deploys import (
 )
 from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_target_flags
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
-from hivemind.cli.connection.session import Session, details_options, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.verbs import add_request
 from hivemind.client.address import path_part
-from hivemind.deploying.older_nodes import send_with_flag
+from hivemind.deploying.older_nodes import send_with_optional_param
 from hivemind.deploying.submission import DeployMode, Send, submit
 from hivemind.progress.changes import show_changes
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_remark, warn, warn_only_once
+from hivemind.terminal.remarks import print_note, warn, warn_only_once
 from hivemind.terminal.table import escape_controls
 
 _REQUEST_TIMEOUT_S = 660.0
@@ -71,7 +71,7 @@ def _deploy(session: Session, stack: str, send: Send, body: Row, mode: DeployMod
     return finish_deploy(session, submission, mode)
 
 
-def _print(text: str) -> None:
+def _print_escaped(text: str) -> None:
     """Print text with its control characters escaped, because it may come from an untrusted template."""
     click.echo("\n".join(map(escape_controls, text.rstrip("\n").split("\n"))))
 
@@ -87,7 +87,7 @@ def _fetch_rows(session: Session, path: str, field: str, **params: str | None) -
 @click.argument("words", nargs=-1)
 @click.option("--category", help="Only templates with this category or tag.")
 @click.option("--source", help="Only templates from this source.")
-@list_options(_TEMPLATES)
+@as_list_command(_TEMPLATES)
 def search(session: Session, words: Sequence[str], category: str | None, source: str | None) -> list[Row]:
     """Search template names, descriptions and tags."""
     keyword = " ".join(words) or None
@@ -96,7 +96,7 @@ def search(session: Session, words: Sequence[str], category: str | None, source:
 
 @catalog.command()
 @click.argument("template")
-@details_options
+@pass_session_with_name_output
 def info(session: Session, template: str) -> None:
     """Show a template's source, license, images, variables and required node access."""
     source, _, name = template.rpartition("/")
@@ -114,7 +114,7 @@ def _describe_default(variable: Row) -> str:
     return str(variable["default"] or "(empty)")
 
 
-def _summarise_images(stack: Row) -> Row:
+def _summarise_new_images(stack: Row) -> Row:
     if (images := stack.get("new_images")) is None:
         return {**stack, "new_images": "unknown"}
     names = (each["service"] + (" (rolled back)" if each["was_rolled_back"] else "") for each in images)
@@ -122,10 +122,10 @@ def _summarise_images(stack: Row) -> Row:
 
 
 @catalog.command()
-@list_options(_INSTALLED, readable=_summarise_images)
+@as_list_command(_INSTALLED, readable=_summarise_new_images)
 def ls(session: Session) -> list[Row]:
     """List installed templates, and whether newer templates or images are available."""
-    return send_with_flag(partial(_fetch_rows, session, "/catalog/installed", "stacks"), "refresh")
+    return send_with_optional_param(partial(_fetch_rows, session, "/catalog/installed", "stacks"), "refresh")
 
 
 @catalog.command()
@@ -149,19 +149,21 @@ def upgrade(
     with warn_only_once():
         answer = print_warnings(session.output, _plan(send, body, mode))
         for each in answer["images"] if session.output == "table" else ():
-            _print(f"{each['service']}: {each['image']} {each['digest'] or 'unknown':.19} -> {each['new_digest']:.19}")
+            _print_escaped(
+                f"{each['service']}: {each['image']} {each['digest'] or 'unknown':.19} -> {each['new_digest']:.19}"
+            )
         outcome = "can be upgraded" if answer["images"] else "has nothing to upgrade"
         if answer["images"] and not dry_run:
             confirm("A new version may migrate its data, which a rollback does not undo. Upgrade?", yes=yes)
             answer = _deploy(session, stack, send, body | {"revision": answer["revision"]}, mode, has_stages=False)
             outcome = "is being upgraded" if detach else "is upgraded"
     if session.output == "table":
-        _print(f"Stack {stack} {outcome}.")
+        _print_escaped(f"Stack {stack} {outcome}.")
     else:
         show(session.output, answer)
 
 
-def _read_folder(path: Path, *, with_logos: bool = False) -> dict[str, str]:
+def _read_template_folder(path: Path, *, with_logos: bool = False) -> dict[str, str]:
     from api.stacks.catalog.folders import read_templates
     from api.stacks.catalog.logo_files import embed_logos
 
@@ -188,7 +190,7 @@ def _parse_ports(context: click.Context, parameter: click.Parameter, pairs: Sequ
     return ports
 
 
-def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
+def _parse_backup_flags(place: str | None, options: dict[str, Any]) -> Row | None:
     if place is None:
         if any(value is not None for value in options.values()):
             raise click.UsageError("the flags for retention, for S3 and --passphrase-file need --backup-to")
@@ -265,12 +267,12 @@ def install(
     # stack.
     is_local = template.startswith((".", "/")) or template.endswith((".yaml", ".yml"))
     is_local = is_local or Path(template, "template.toml").is_file()
-    body: Row = {"template_files": _read_folder(Path(template))} if is_local else {"template": template}
+    body: Row = {"template_files": _read_template_folder(Path(template))} if is_local else {"template": template}
     body |= {"name": name, "domain": domain, "values": values, "protect": protect}
     # Send these fields only if set, because older nodes reject them.
     body |= {} if durable_responses is None else {"durable_responses": durable_responses}
     body |= {"ports": ports} if ports else {}
-    body["backups"] = _read_backups(backup_to, target_options)
+    body["backups"] = _parse_backup_flags(backup_to, target_options)
     send = partial(_send, session, "POST", "/catalog/install")
     mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
     while (plan := _plan(send, body, mode))["missing"]:
@@ -304,12 +306,14 @@ def _show_plan(session: Session, plan: Row) -> None:
         show(session.output, plan)
         return
     template = plan["template"]
-    _print(f"Stack {plan['name']} from template {template['id']} (licence: {template['licence'] or 'not stated'})")
+    _print_escaped(
+        f"Stack {plan['name']} from template {template['id']} (licence: {template['licence'] or 'not stated'})"
+    )
     click.echo()
     show_changes(session, plan)
     addresses = [f"It is served at {', '.join(plan['addresses'])}."] if plan["addresses"] else []
     for text in filter(None, (plan["diff"], "\n".join([*addresses, *plan["wants"], *plan["protection"]]))):
-        _print(f"\n{text}")
+        _print_escaped(f"\n{text}")
     for text in plan["warnings"]:
         warn(escape_controls(text))
 
@@ -319,16 +323,18 @@ def _show_result(session: Session, answer: Row, *, has_waited: bool) -> None:
         show(session.output, answer)
         return
     if answer["instructions"]:
-        _print(f"\nThe template's author writes:\n{answer['instructions']}")
-    _print(f"\nStack {answer['name']} {'is running' if has_waited else 'is starting'}.")
+        _print_escaped(f"\nThe template's author writes:\n{answer['instructions']}")
+    _print_escaped(f"\nStack {answer['name']} {'is running' if has_waited else 'is starting'}.")
     for address in answer["addresses"]:
-        _print(f"  {address}")
+        _print_escaped(f"  {address}")
     for login in answer["logins"]:
-        _print(f"  {login['name']}: {login['value'] or '(needs the permission secrets:read)'}")
+        _print_escaped(f"  {login['name']}: {login['value'] or '(needs the permission secrets:read)'}")
     if answer["addresses"] and not answer["logins"]:
         manual = answer["template"]["website"] or "the app's manual"
-        _print(f"The template specifies no login: see {manual}.")
-        _print("Log in now: many apps have a well-known default password, or make their first visitor the admin.")
+        _print_escaped(f"The template specifies no login: see {manual}.")
+        _print_escaped(
+            "Log in now: many apps have a well-known default password, or make their first visitor the admin."
+        )
 
 
 @catalog.group()
@@ -337,7 +343,7 @@ def source() -> None:
 
 
 @source.command("ls")
-@list_options(_SOURCES, readable=lambda row: {**row, "commit": row["commit"][:7]})
+@as_list_command(_SOURCES, readable=lambda row: {**row, "commit": row["commit"][:7]})
 def list_sources(session: Session) -> list[Row]:
     """List sources in lookup order."""
     return _fetch_rows(session, "/catalog/sources", "sources")
@@ -360,7 +366,7 @@ def add(session: Session, name: str, place: str | None, branch: str | None, repo
     Without URL_OR_FOLDER, restores a removed public source.
     """
     is_url = place is None or re.match(r"\w+://|[\w.-]+@[\w.-]+:", place)
-    body = {"url": place} if is_url else {"template_files": _read_folder(Path(place or ""), with_logos=True)}
+    body = {"url": place} if is_url else {"template_files": _read_template_folder(Path(place or ""), with_logos=True)}
     _put_source(session, name, {**body, "branch": branch, "repository_secret": repository_secret})
 
 
@@ -379,13 +385,11 @@ def update(session: Session, names: Sequence[str]) -> None:
             if error.status != 400:
                 raise
             has_failed = True
-            print_remark(f"error: source {name} was not updated: {escape_controls(error.message)}")
+            print_note(f"error: source {name} was not updated: {escape_controls(error.message)}")
     for stack in _fetch_rows(session, "/catalog/installed", "stacks"):
         if stack["is_outdated"]:
             command = f"hivemind catalog install {stack['template']} --name {stack['name']}"
-            print_remark(
-                escape_controls(f"Stack {stack['name']} has a newer template: `{command}` shows what changes.")
-            )
+            print_note(escape_controls(f"Stack {stack['name']} has a newer template: `{command}` shows what changes."))
     if has_failed:
         raise SystemExit(1)
 

@@ -19,7 +19,7 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _PASSWORD_BYTES = 24
 
@@ -72,9 +72,9 @@ def add(
     if session.output == "table" and not options["detach"]:
         for row in (each for each in fetch_settings(session, stack)["databases"] if each["name"] == name):
             if clients := ", ".join(row["services"]):
-                print_remark(f"The URL of {name} is {row['variable']} in {clients}.")
+                print_note(f"The URL of {name} is {row['variable']} in {clients}.")
             else:
-                print_remark(f"Services get the URL of {name} as {row['variable']} when you deploy them.")
+                print_note(f"Services get the URL of {name} as {row['variable']} when you deploy them.")
 
 
 @click.command()
@@ -109,7 +109,7 @@ def fetch_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any
     return login | session.ask(lambda client: client.get(f"{path}/url")) if show_url else login
 
 
-def show_login(session: Session, row: dict[str, Any]) -> None:
+def show_database_login(session: Session, row: dict[str, Any]) -> None:
     """Print the details of a database. In table output, its commands get their own lines, for easy copying."""
     commands = row.pop("commands", ()) if session.output == "table" else ()
     show(session.output, row)
@@ -131,22 +131,22 @@ def password(session: Session, name: str, file: Path | None, stack: str | None, 
 
     The server restarts with it, and then its clients. The cluster completes that even if you interrupt the command.
     """
-    from hivemind.cli.inputs.data_source import encode_field, read_secret
-    from hivemind.progress.database_passwords import wait_for_password
+    from hivemind.cli.inputs.data_source import encode_data_field, read_secret
+    from hivemind.progress.database_passwords import wait_for_password_rollout
 
     name, stack = name.lower(), choose_stack(session, stack)
     session = session.in_namespace(stack)
     value = secrets.token_hex(_PASSWORD_BYTES).encode() if file is None else read_secret(file, keep_newline=False)
     login = session.ask(lambda client: client.get(f"/databases/{path_part(name)}/login"))
     if not login["applies_password"]:
-        print_remark(f"{name} first restarts once, so that it follows its secret from now on.")
+        print_note(f"{name} first restarts once, so that it follows its secret from now on.")
         change = {"database": {"engine": login["engine"], "applies_password": True}}
         change_settings(session, stack, {"services": {name: change}}, detach=False, timeout=timeout)
-    path, body = f"/security/secrets/{path_part(login['password_secret'])}", encode_field("value", value)
+    path, body = f"/security/secrets/{path_part(login['password_secret'])}", encode_data_field("value", value)
     version = session.ask(lambda client: client.put(path, body))["version"]
     if not detach:
-        print_remark(f"Restarting {name} with the new password, and then its clients.")
-        wait_for_password(session, name, timeout)
+        print_note(f"Restarting {name} with the new password, and then its clients.")
+        wait_for_password_rollout(session, name, timeout)
     message = (
         f"Password {'saved' if detach else 'changed'}; `hivemind database info {name} -n {stack} --show-url` shows it"
     )

@@ -17,16 +17,16 @@ from hivemind.cli.commands.stacks import git
 from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.client.errors import ServerUnreachable
-from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.stack_deploy import make_deploys_path
-from hivemind.deploying.submission import DeployMode, Response, Submission
+from hivemind.deploying.submission import DeployMode, Response, SubmittedDeploy
 from hivemind.progress.changes import show_changes
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 
 _SHORT_HASH = 10
 _MAX_LISTED_CHANGES = 4
@@ -88,25 +88,25 @@ def explain_lost_response(session: Session, stack: str) -> Iterator[None]:
     try:
         yield
     except (KeyboardInterrupt, ServerUnreachable) as error:
-        if isinstance(error, ServerUnreachable) and error.refused and not _has_had_contact(session):
+        if isinstance(error, ServerUnreachable) and error.refused and not _has_reached_server(session):
             raise
-        print_remark(
+        print_note(
             f"If the cluster has accepted the deploy, it continues: `hivemind stack history {stack}` shows that,"
             f" `hivemind stack wait {stack}` watches it, and `hivemind stack cancel {stack}` cancels it."
         )
         raise
 
 
-def _has_had_contact(session: Session) -> bool:
+def _has_reached_server(session: Session) -> bool:
     return any(continuity.server is not None for _, continuity in session.contacts.values())
 
 
-def finish_deploy(session: Session, submission: Submission, mode: DeployMode) -> Response:
+def finish_deploy(session: Session, submission: SubmittedDeploy, mode: DeployMode) -> Response:
     """Wait for a deploy if `mode` says so, and return the response to print. Exits unless the deploy succeeds."""
     if not mode.watched:
         if mode.atomic:
             command = f"hivemind stack wait {submission.stack} --deploy {submission.number}"
-            print_remark(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
+            print_note(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
         return submission.merge_deferred() if session.output == "table" else submission.response
     # Imported lazily: these are slow to import, and most stack commands do not wait.
     from hivemind.progress.replication import list_changed_volumes, wait_for_replication
@@ -134,7 +134,7 @@ def show_result(session: Session, response: Response, mode: DeployMode) -> None:
     show_changes(session, response)
 
 
-def describe_deploy(stack: Mapping[str, Any]) -> str | None:
+def describe_last_deploy(stack: Mapping[str, Any]) -> str | None:
     """Describe a stack's unfinished or failed last deploy in one line, or return None.
 
     Used for servers before 0.7.0, whose stacks have no `summary`.
@@ -151,7 +151,7 @@ def _fetch_stack(session: Session, name: str) -> dict[str, Any]:
     return dict(session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")))
 
 
-def _find_newest(session: Session, name: str) -> int:
+def _fetch_newest_deploy_number(session: Session, name: str) -> int:
     """Return the number of a stack's newest deploy. Raises click.ClickException if it has none."""
     if (deploy := _fetch_stack(session, name).get("last_deploy")) is None:
         raise _make_no_deploys_error(name)
@@ -183,8 +183,8 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
     """
     from hivemind.progress.stack_progress import exit_on_failure, follow_deploy, print_urls, require_success
 
-    name = resolve_stack(name or ".")
-    own, number = session.in_namespace(name), number or _find_newest(session, name)
+    name = resolve_stack_name(name or ".")
+    own, number = session.in_namespace(name), number or _fetch_newest_deploy_number(session, name)
     with exit_on_failure():
         deploy = follow_deploy(own, name, number, timeout)
         _show_deploy(session, name, number)
@@ -206,18 +206,18 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
     """
     from hivemind.progress.stack_progress import exit_on_failure, follow_deploy, require_success
 
-    name = resolve_stack(name or ".")
-    own, number = session.in_namespace(name), number or _find_newest(session, name)
+    name = resolve_stack_name(name or ".")
+    own, number = session.in_namespace(name), number or _fetch_newest_deploy_number(session, name)
     canceled = session.ask(lambda client: client.post(f"{make_deploys_path(name, number)}/cancel"))
     if canceled["status"] == "failed":
-        print_remark(f"Deploy {number} of stack {name} has ended without a rollback: {canceled['message']}")
+        print_note(f"Deploy {number} of stack {name} has ended without a rollback: {canceled['message']}")
     elif detach:
-        print_remark(f"Canceled deploy {number}. `hivemind stack wait {name} --deploy {number}` watches the rollback.")
+        print_note(f"Canceled deploy {number}. `hivemind stack wait {name} --deploy {number}` watches the rollback.")
     else:
         with exit_on_failure():
             if (deploy := follow_deploy(own, name, number, timeout)).status != "rolled_back":
                 require_success(name, deploy)
-        print_remark(f"Rolled back stack {name} to the previous deploy.")
+        print_note(f"Rolled back stack {name} to the previous deploy.")
     _show_deploy(session, name, number)
 
 
@@ -241,7 +241,7 @@ def _describe_source(source: Row) -> str:
     return " ".join(filter(None, (source["kind"], source["template"], (source["commit"] or "")[:_SHORT_HASH])))
 
 
-def _make_readable(row: Row) -> Row:
+def _format_history_row(row: Row) -> Row:
     texts = {"origin": _describe_source(row["source"])} if "source" in row else {}
     if "commit_hash" in row:
         texts["commit_hash"] = (row["commit_hash"] or "")[:_SHORT_HASH]
@@ -249,7 +249,7 @@ def _make_readable(row: Row) -> Row:
     return {**row, **texts, "summary": _summarise_changes(row["changes"])}
 
 
-def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Row]) -> list[Row]:
+def _merge_runs_and_deploys(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Row]) -> list[Row]:
     """Return the history rows of a git stack.
 
     These are its pipeline runs, each with the number and changes of its deploy, merged with the deploys in `others`,
@@ -286,7 +286,7 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Ro
     return [{**row, "current": row is current} for row in rows]
 
 
-def _fit_columns(rows: Sequence[Row]) -> Mapping[str, str]:
+def _choose_history_columns(rows: Sequence[Row]) -> Mapping[str, str]:
     fields = rows[0] if rows else {}
     return _GIT_COLUMNS if "commit_hash" in fields else _ALL_COLUMNS if "title" in fields else _COLUMNS
 
@@ -294,7 +294,7 @@ def _fit_columns(rows: Sequence[Row]) -> Mapping[str, str]:
 @click.command()
 @click.argument("name", required=False)
 @click.option("--manual", is_flag=True, help="For a git stack: also list deploys not made by a run.")
-@list_options(_COLUMNS, readable=_make_readable, fit_columns=_fit_columns)
+@as_list_command(_COLUMNS, readable=_format_history_row, fit_columns=_choose_history_columns)
 def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     """List a stack's deploys, newest first: who, when, what changed, and the result.
 
@@ -302,7 +302,7 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     each. Otherwise, a git stack lists its runs, and in a table also its settings changes. NAME defaults to the current
     compose project.
     """
-    name = resolve_stack(name or ".")
+    name = resolve_stack_name(name or ".")
     own, stack = session.in_namespace(name), _fetch_stack(session, name)
     params = click.get_current_context().params
     if params["all"] and stack.get("summary") is not None:
@@ -314,8 +314,10 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
         others = [each for each in deploys if each["source"]["run_id"] is None]
         shown = [each for each in others if manual or (is_table and each["source"].get("settings"))]
         if len(shown) < len(others) and session.output == "table":
-            print_remark("note: the stack also has deploys that no run made; --all or --manual lists them")
-        return _merge_runs(fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, shown)
+            print_note("note: the stack also has deploys that no run made; --all or --manual lists them")
+        return _merge_runs_and_deploys(
+            fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, shown
+        )
     if not deploys:
         raise _make_no_deploys_error(name)
     return deploys
@@ -375,7 +377,7 @@ def rollback(
         raise click.UsageError("--partial, --point and --dry-run need --with-data")
     if commit is not None and number is not None:
         raise click.UsageError("give either COMMIT or --to")
-    print_remark(f"note: `hivemind rollback {name} --stack` undoes the last change, of code or settings")
+    print_note(f"note: `hivemind rollback {name} --stack` undoes the last change, of code or settings")
     stack = {} if commit is not None else _fetch_stack(session, name)
     if number is not None and stack.get("last_deploy") is None:
         raise _make_no_deploys_error(name)
@@ -393,4 +395,4 @@ def rollback(
     for text in response["warnings"]:
         warn(text)
     mode = DeployMode(atomic=number is not None, watched=not detach, timeout_s=timeout)
-    show_result(session, finish_deploy(session, Submission(name, response), mode), mode)
+    show_result(session, finish_deploy(session, SubmittedDeploy(name, response), mode), mode)

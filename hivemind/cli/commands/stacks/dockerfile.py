@@ -7,10 +7,10 @@ from pathlib import Path
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.deploying.compose_files import resolve_stack
-from hivemind.deploying.generated_project import generate
+from hivemind.deploying.compose_files import resolve_stack_name
+from hivemind.deploying.generated_project import generate_compose_project
 from hivemind.deploying.stack_inputs import fetch_stack_variables
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 
 
 @click.command()
@@ -22,19 +22,19 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
 
     It has the cluster's base images, and follows the build settings and variables of the stack NAME.
     """
-    from api.formats.compose.loader.loading import find_files_in
+    from api.formats.compose.loader.loading import find_compose_files
     from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
     from api.formats.text_files import decode_file
 
-    stack = resolve_stack(name or ".")
+    stack = resolve_stack_name(name or ".")
     inputs = fetch_stack_variables(session, stack)
-    generated = generate(stack, Path.cwd(), Path.read_bytes, inputs, {})
+    generated = generate_compose_project(stack, Path.cwd(), Path.read_bytes, inputs, {})
     if not generated.recipe.dockerfile:
         raise click.ClickException(f"this directory has its own {generated.recipe.summary}, so none is generated")
     for warning in generated.warnings:
         warn(warning)
     method = inputs.build.build_method
-    if found := [] if method else find_files_in(Path.cwd()):
+    if found := [] if method else find_compose_files(Path.cwd()):
         warn(f"deploys use {found[0].name} instead, unless they have --type dockerfile")
     if not save:
         click.echo(generated.recipe.dockerfile, nl=False)
@@ -50,4 +50,4 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}") from None
     use = f" Deploys use them after `hivemind set web -n {stack} --build-method dockerfile`."
-    print_remark(f"Saved Dockerfile and .dockerignore.{use if found or method else ' Deploys now use them.'}")
+    print_note(f"Saved Dockerfile and .dockerignore.{use if found or method else ' Deploys now use them.'}")

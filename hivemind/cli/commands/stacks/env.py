@@ -12,7 +12,7 @@ from hivemind.cli.commands.stacks.deploys import make_timeout_option
 from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.templates.list_view import Row, list_options
+from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.terminal.remarks import warn
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
@@ -41,7 +41,7 @@ def env() -> None:
     """
 
 
-def _make_readable(row: Row) -> Row:
+def _format_variable_row(row: Row) -> Row:
     note = "unused" if row["unused"] else "overrides the files" if row["overrides"] else None
     note = note or ("replaces the database's URL" if row.get("override_database") else None)
     note = ", ".join(filter(None, (note, "build secret" * row.get("build", False)))) or None
@@ -50,7 +50,7 @@ def _make_readable(row: Row) -> Row:
 
 @env.command()
 @combine_options(_TARGET)
-@list_options(_COLUMNS, readable=_make_readable, optional=("NOTE",))
+@as_list_command(_COLUMNS, readable=_format_variable_row, optional=("NOTE",))
 def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
     """List the variables of a stack and its services, with their sources."""
     settings = fetch_settings(session, choose_stack(session, stack))
@@ -68,7 +68,7 @@ def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
     return [{**row, "source": shared[row["name"]]["source"]} if is_inherited(row) else row for row in own]
 
 
-def _change(
+def _change_variables(
     session: Session,
     variables: Mapping[str, Any],
     build: Mapping[str, bool] = {},
@@ -165,7 +165,7 @@ def set_variables(
             # Do not quote the argument in the error, because it may be the second half of a password.
             raise click.UsageError(f"argument {number}: expected NAME=VALUE; quote a value that contains spaces")
         values[name] = value if has_value else _read_secret_value()
-    _change(
+    _change_variables(
         session, {name: {"value": text, "secret": secret, **flags} for name, text in values.items()}, marks, **options
     )
 
@@ -188,7 +188,7 @@ def _read_secret_value() -> str:
 @pass_session
 def unset(session: Session, names: Sequence[str], **options: Any) -> None:
     """Remove variables, so that the values in the stack's files apply again."""
-    _change(session, dict.fromkeys(names), **options)
+    _change_variables(session, dict.fromkeys(names), **options)
 
 
 @env.command("import")
@@ -204,7 +204,7 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
     from api.formats.compose.loader.env_file import parse_pasted_variables
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.text_files import decode_file
-    from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_names
+    from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_variable_references
     from consensus.model.expansion import TooLarge
     from consensus.model.secret_references import MIN_SECRET_LENGTH
     from hivemind.cli.inputs.data_source import read_file
@@ -225,11 +225,11 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
         warn(f"{file}: {text}")
     changes: dict[str, object] = {name: {"value": text, "secret": secret} for name, text in values.items()}
     for name in templates:
-        rest = expand_names(values[name], {})
+        rest = expand_variable_references(values[name], {})
         if secret and len(rest) >= MIN_SECRET_LENGTH:
             warn(f"{file}: {name} is secret, so the database variables in it are empty; set it with `env set --expand`")
             changes[name] = {"value": rest, "secret": True}
         else:
             # This need not be secret, because specs never show the database's password itself.
             changes[name] = {"value": values[name], "secret": False if secret else secret, "expand": True}
-    _change(session, changes, **options)
+    _change_variables(session, changes, **options)

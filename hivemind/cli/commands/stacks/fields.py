@@ -14,13 +14,13 @@ from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, pop_build_change
 from hivemind.cli.specs.container_args import ContainerArgsCommand
-from hivemind.cli.specs.patch_flags import make_change
+from hivemind.cli.specs.patch_flags import make_service_change
 from hivemind.cli.specs.spec_options import add_field_options
 from hivemind.cli.specs.strategy_options import add_strategy_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 
 _COLUMNS = {"FIELD": "field", "VALUE": "value"}
 _add_detach_option = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
@@ -85,7 +85,9 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
     """
     stack, name = _resolve_stack_and_service(session, stack, name)
     build = pop_build_change(name, options)
-    change = make_change({}, **options) and make_change(_fetch_spec(session.in_namespace(stack), name), **options)
+    change = make_service_change({}, **options) and make_service_change(
+        _fetch_app_spec(session.in_namespace(stack), name), **options
+    )
     if build or change:
         _send(session, stack, name, change, build, detach=detach, timeout=timeout)
         return
@@ -94,7 +96,7 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
         _require_service(session, stack, settings, name)
     show(session.output, rows, _COLUMNS)
     if name == BUILT_SERVICE and settings.get("is_build_pending"):
-        print_remark("The running version was built with other build settings; the next deploy applies these.")
+        print_note("The running version was built with other build settings; the next deploy applies these.")
 
 
 def _send(
@@ -114,7 +116,7 @@ def _require_service(session: Session, stack: str, settings: Mapping[str, Any], 
         raise click.UsageError(f"expected a service of stack {stack} ({', '.join(names)}), got {name!r}")
 
 
-def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
+def _fetch_app_spec(session: Session, name: str) -> dict[str, Any]:
     """Return the spec of a deployed app, or an empty spec for a job or a new service."""
     try:
         return dict(session.run(lambda client: client.app_spec(name)))
@@ -182,7 +184,7 @@ def unset(
     if "extends" in fields:
         raise click.UsageError(f"{name} cannot run without the service that it extends; --all deletes it")
     parts = (each.partition(".") for each in fields)
-    names, is_added = [field.replace("-", "_") + dot + _trim_path(key) for field, dot, key in parts], False
+    names, is_added = [field.replace("-", "_") + dot + _strip_trailing_slash(key) for field, dot, key in parts], False
     if is_all:
         settings = fetch_settings(session, stack)
         if any(each["name"] == name for each in settings["databases"]):
@@ -191,7 +193,7 @@ def unset(
         names = [each["field"] for each in _list_settings(session, settings, name)]
         if not (is_added or names):
             _require_service(session, stack, settings, name)
-            print_remark(f"Service {name} of stack {stack} has no settings.")
+            print_note(f"Service {name} of stack {stack} has no settings.")
             return
     build = dict.fromkeys(each for each in names if each in BUILD_FIELDS and name == BUILT_SERVICE)
     others = [each for each in names if each not in build]
@@ -201,7 +203,7 @@ def unset(
     _send(session, stack, name, change, build, detach=detach, timeout=timeout)
 
 
-def _trim_path(key: str) -> str:
+def _strip_trailing_slash(key: str) -> str:
     return key.rstrip("/") or key if key.startswith("/") else key
 
 

@@ -14,12 +14,12 @@ from hivemind.cli.commands.apps.pipeline import create_webhook
 from hivemind.cli.commands.stacks.git_runs import follow_stack_run
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.specs.app_spec import get_mapping, pick_given
-from hivemind.cli.specs.short_forms import parse_pair
+from hivemind.cli.specs.app_spec import get_mapping, pick_given_options
+from hivemind.cli.specs.short_forms import parse_key_value
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import explain_interrupt, print_note, warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -103,7 +103,7 @@ _LOCAL_FILE_PARAMETERS = (
 """The parameters of `stack deploy` that apply only to local files, not to a repository."""
 
 
-def is_from_repository(options: Mapping[str, Any]) -> bool:
+def has_git_options(options: Mapping[str, Any]) -> bool:
     """Return whether any of the options of `add_source_options` was given."""
     return any(options[name] not in (None, False, ()) for name in _OPTIONS)
 
@@ -113,9 +113,9 @@ def is_folder_build(session: Session, name: str | None, options: Mapping[str, An
 
     That is the case if no other git option was given, and the stack is not deployed from git.
     """
-    if options["kind"] != "dockerfile" or is_from_repository({**options, "kind": None}):
+    if options["kind"] != "dockerfile" or has_git_options({**options, "kind": None}):
         return False
-    return not (name and replace(session, namespace=name).ask(lambda client: _fetch_settings(client, name)))
+    return not (name and replace(session, namespace=name).ask(lambda client: _fetch_pipeline_settings(client, name)))
 
 
 def deploy_from_repository(
@@ -132,8 +132,8 @@ def deploy_from_repository(
     if not name:
         raise click.UsageError("NAME is required for a stack from a repository")
     own, path = replace(session, namespace=name), f"/stacks/{path_part(name)}"
-    before = own.ask(lambda client: _fetch_settings(client, name))
-    body = make_body(before, files, profiles, options)
+    before = own.ask(lambda client: _fetch_pipeline_settings(client, name))
+    body = make_source_request(before, files, profiles, options)
     answer = session.ask(lambda client: client.put(f"{path}/source", body))
     source = session.ask(lambda client: client.get(path))["source"]
     if options["webhook"]:
@@ -145,11 +145,11 @@ def deploy_from_repository(
             # Print the webhook before following the run, because its secret is shown only once.
             show("table", {"webhook": answer.pop("webhook")})
     elif not (source["has_webhook"] or source["poll_interval"]):
-        print_remark(
+        print_note(
             f"note: the cluster is not notified of pushes yet: `hivemind pipeline webhook {name} -n {name}` prints a"
             " webhook for the repository's settings, or give --poll-interval"
         )
-    _report(own, answer, detach=detach)
+    _follow_or_print_run(own, answer, detach=detach)
 
 
 def _refuse_local_options() -> None:
@@ -162,7 +162,7 @@ def _refuse_local_options() -> None:
             raise click.UsageError(f"{flag} is for local files, not for a stack from a repository{advice}")
 
 
-async def _fetch_settings(client: AsyncRequests, name: str) -> dict[str, Any]:
+async def _fetch_pipeline_settings(client: AsyncRequests, name: str) -> dict[str, Any]:
     """Return the settings of the stack's pipeline, or an empty dict if the stack is not deployed from git."""
     try:
         settings = dict(await client.get(f"/cicd/pipelines/{path_part(name)}"))
@@ -173,14 +173,14 @@ async def _fetch_settings(client: AsyncRequests, name: str) -> dict[str, Any]:
     return {} if settings.get("stack_config") is None else settings
 
 
-def make_body(
+def make_source_request(
     before: Mapping[str, Any], files: Sequence[Path], profiles: Sequence[str], options: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Build the request body from the settings `before`, with the flags taking precedence.
 
     An empty string removes a setting. Raises click.UsageError.
     """
-    body = {**before, **pick_given(options, ("repository_url", "repository_secret", "branch", "poll_interval"))}
+    body = {**before, **pick_given_options(options, ("repository_url", "repository_secret", "branch", "poll_interval"))}
     if not body.get("repository_url"):
         raise click.UsageError("--repository is required: the stack follows no repository yet")
     given = _map_options_to_fields(options, type="commit_status", secret="status_secret", api_url="status_api_url")
@@ -211,7 +211,7 @@ def make_body(
         stack["files"] = [file.as_posix() for file in files if file.parts]
     if profiles:
         stack["profiles"] = list(filter(None, profiles))
-    stack |= _overlay_variables(stack, options)
+    stack |= _apply_variable_flags(stack, options)
     if options["watch_paths"]:
         paths = list(filter(None, options["watch_paths"]))
         body["trigger_config"] = {**get_mapping(before, "trigger_config"), "paths": paths}
@@ -233,7 +233,7 @@ def _parse_host(url: str) -> str:
     return match[1].lower() if match else ""
 
 
-def _overlay_variables(stack: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, dict[str, str]]:
+def _apply_variable_flags(stack: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, dict[str, str]]:
     """Return the updated `variables` and `secret_variables`.
 
     Setting a variable in one of them removes it from the other.
@@ -242,7 +242,7 @@ def _overlay_variables(stack: Mapping[str, Any], options: Mapping[str, Any]) -> 
     found = {field: dict(get_mapping(stack, field)) for field in flags}
     for field, flag in flags.items():
         for text in options[field]:
-            name, value = (text[:-1], None) if text.endswith("-") and "=" not in text else parse_pair(flag, text)
+            name, value = (text[:-1], None) if text.endswith("-") and "=" not in text else parse_key_value(flag, text)
             for variables in found.values():
                 variables.pop(name, None)
             if value is not None:
@@ -250,7 +250,7 @@ def _overlay_variables(stack: Mapping[str, Any], options: Mapping[str, Any]) -> 
     return found
 
 
-def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
+def _follow_or_print_run(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
     """Follow the log of the pipeline run until it ends, or with `detach`, print only the response.
 
     Exits 1 if the run fails.
@@ -267,7 +267,7 @@ def _report(session: Session, answer: dict[str, Any], *, detach: bool) -> None:
             follow_stack_run(session, answer["name"], run_id)
 
 
-def summarise_source(stack: dict[str, Any]) -> dict[str, Any]:
+def add_git_columns(stack: dict[str, Any]) -> dict[str, Any]:
     """Add the git columns `commit` and `sync` to a stack's row. They are null for stacks that are not from git."""
     # Older nodes do not report the source.
     source = stack.get("source")
@@ -287,7 +287,7 @@ def _describe_sync_status(source: Mapping[str, Any]) -> str:
     return ", ".join(name for name, holds in states.items() if holds) or usual
 
 
-def print_source(source: Mapping[str, Any], explained_run: str | None = None) -> None:
+def print_git_source(source: Mapping[str, Any], explained_run: str | None = None) -> None:
     """Print a git stack's repository and commit, and how the stack differs from them.
 
     The failure reason of the run `explained_run` is omitted, because the caller prints it.
@@ -320,7 +320,7 @@ def roll_back_to_commit(session: Session, name: str, commit: str | None, deploy:
     """
     body = {key: value for key, value in (("commit", commit), ("deploy", deploy)) if value}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
-    _report(replace(session, namespace=name), print_warnings(session.output, answer), detach=detach)
+    _follow_or_print_run(replace(session, namespace=name), print_warnings(session.output, answer), detach=detach)
 
 
 @click.command()

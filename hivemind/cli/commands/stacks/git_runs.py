@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.apps.pipeline import print_log, report_run
+from hivemind.cli.commands.apps.pipeline import print_log, report_run_result
 from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
@@ -19,7 +19,7 @@ from hivemind.terminal.remarks import ExitCode
 if TYPE_CHECKING:
     from hivemind.client import Client
 
-_CHANGES = re.compile(r"(deploy: )?CHANGE +KIND +NAME")
+_CHANGES_HEADER = re.compile(r"(deploy: )?CHANGE +KIND +NAME")
 """Matches the first line that a run logs after it has submitted its deploy."""
 
 
@@ -35,7 +35,7 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
     numbers: list[int] = []
 
     async def has_submitted(client: Client, line: str) -> bool:
-        if _CHANGES.match(line):
+        if _CHANGES_HEADER.match(line):
             deploys = (await client.get(make_deploys_path(stack)))["deploys"]
             numbers.extend(each["number"] for each in deploys if each["source"]["run_id"] == run_id)
         return bool(numbers)
@@ -45,8 +45,8 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
         _watch_deploy(session, stack, numbers[0], path)
         return
     run = session.ask(lambda client: client.get(path))
-    if run["status"] != "failed" or (cause := _fetch_cause(session, stack, run_id)) is None:
-        report_run(run, to_stderr=to_stderr)
+    if run["status"] != "failed" or (cause := _fetch_failure_cause(session, stack, run_id)) is None:
+        report_run_result(run, to_stderr=to_stderr)
         return
     # The log has shown the last lines, and the whole report of a failed deploy.
     pointer = f"`hivemind stack info {stack}` shows why {cause.service} has failed"
@@ -78,11 +78,11 @@ def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> N
     except DeployUnsuccessful:
         raise SystemExit(ExitCode.GENERAL) from None
     if run["status"] != "success":
-        report_run(run, to_stderr=True)
+        report_run_result(run, to_stderr=True)
     print_urls(session, stack)
 
 
-def _fetch_cause(session: Session, stack: str, run_id: str) -> FailureCause | None:
+def _fetch_failure_cause(session: Session, stack: str, run_id: str) -> FailureCause | None:
     """Return the root cause of a failed run; None if the node is too old to report it, or a newer run exists."""
     found = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("cause")
     return typed(found, FailureCause) if found and found["run_id"] == run_id else None

@@ -7,16 +7,16 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.access.tenant import add_quota_options, make_quotas
-from hivemind.cli.commands.volumes.losses import accept_yes
+from hivemind.cli.commands.access.tenant import add_quota_options, make_quota_fields
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.specs.app_spec import get_mapping, pick_given
-from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.list_view import list_options
+from hivemind.cli.specs.app_spec import get_mapping, pick_given_options
+from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.templates.list_view import as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 _COLUMNS = {
     "NUMBER": "number",
@@ -36,7 +36,7 @@ def previews() -> None:
 
 @previews.command("ls")
 @click.argument("name")
-@list_options(_COLUMNS, readable=lambda row: {**row, "commit_hash": row["commit_hash"][:10]})
+@as_list_command(_COLUMNS, readable=lambda row: {**row, "commit_hash": row["commit_hash"][:10]})
 def list_previews(session: Session, name: str) -> list[dict[str, Any]]:
     """List a stack's previews, newest pull request first."""
     return fetch_all_rows(session, f"/stacks/{path_part(name)}/previews", "previews")
@@ -60,18 +60,18 @@ def list_previews(session: Session, name: str) -> list[dict[str, Any]]:
 @pass_session
 def enable(session: Session, name: str, **options: Any) -> None:
     """Enable previews, or change their settings. A preview's volumes are deleted with it."""
-    settings = _fetch_settings(session, name)
-    wanted = _overlay(get_mapping(settings["stack_config"], "previews"), options)
+    settings = _fetch_pipeline_settings(session, name)
+    wanted = _apply_preview_flags(get_mapping(settings["stack_config"], "previews"), options)
     if "domain" not in wanted:
         raise click.UsageError("--domain is required: the stack has no previews yet")
     _save(session, name, settings, wanted)
     show(session.output, {"name": name, "message": f"Pull requests get previews below {wanted['domain']}"})
-    print_remark(
+    print_note(
         f"note: the repository's webhook must send pull requests, and *.{wanted['domain']} must resolve to the nodes"
     )
 
 
-def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+def _apply_preview_flags(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Return the preview settings `before` with the given options applied. An empty string removes a setting."""
     # Imported lazily, so that other commands do not load the model.
     import msgspec
@@ -79,42 +79,42 @@ def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     from consensus.model.preview import DEFAULT_QUOTAS
 
     plain = ("domain", "app", "limit", "lifetime", "forks", "isolated", "variables_secret")
-    wanted = {**before, **pick_given(options, plain), "variables": dict(get_mapping(before, "variables"))}
+    wanted = {**before, **pick_given_options(options, plain), "variables": dict(get_mapping(before, "variables"))}
     wanted |= {field: list(filter(None, options[field])) for field in ("files", "profiles") if options[field]}
     for text in options["variables"]:
         if text.endswith("-") and "=" not in text:
             wanted["variables"].pop(text[:-1], None)
         else:
-            wanted["variables"].update([parse_pair("--variable", text)])
-    if quotas := make_quotas(options):
+            wanted["variables"].update([parse_key_value("--variable", text)])
+    if quotas := make_quota_fields(options):
         wanted["quotas"] = {**before.get("quotas", msgspec.to_builtins(DEFAULT_QUOTAS)), **quotas}
     return {field: value for field, value in wanted.items() if value not in ("", None)}
 
 
 @previews.command()
 @click.argument("name")
-@accept_yes
+@add_ignored_yes_option
 @pass_session
 def disable(session: Session, name: str) -> None:
     """Disable previews, and delete the existing ones with their volumes."""
-    _save(session, name, _fetch_settings(session, name), None)
-    print_remark(f"The previews of stack {name} are being deleted, with the data of their volumes.")
+    _save(session, name, _fetch_pipeline_settings(session, name), None)
+    print_note(f"The previews of stack {name} are being deleted, with the data of their volumes.")
     show(session.output, {"name": name, "message": "Previews turned off"})
 
 
 @previews.command("rm")
 @click.argument("name")
 @click.argument("number", type=int)
-@accept_yes
+@add_ignored_yes_option
 @pass_session
 def remove(session: Session, name: str, number: int) -> None:
     """Delete a pull request's preview and its volumes. The next commit recreates it."""
     answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/previews/{number}"))
-    print_remark(f"Preview {number} of stack {name} is being deleted, with the data of its volumes.")
+    print_note(f"Preview {number} of stack {name} is being deleted, with the data of its volumes.")
     show(session.output, answer.data)
 
 
-def _fetch_settings(session: Session, name: str) -> dict[str, Any]:
+def _fetch_pipeline_settings(session: Session, name: str) -> dict[str, Any]:
     """Return the settings of the stack's pipeline."""
     if session.ask(lambda client: client.get(f"/stacks/{path_part(name)}")).get("source") is None:
         raise click.ClickException(f"stack {name!r} follows no repository: deploy it with --repository first")

@@ -9,15 +9,15 @@ import click
 
 from hivemind.cli.commands.stacks.deploys import explain_lost_response, finish_deploy
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
-from hivemind.cli.compat.commands import drop_kind
+from hivemind.cli.compat.commands import strip_kubectl_kind
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.compose_files import resolve_stack
-from hivemind.deploying.submission import DeployMode, Submission
+from hivemind.deploying.compose_files import resolve_stack_name
+from hivemind.deploying.submission import DeployMode, SubmittedDeploy
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 
 
 @click.command()
@@ -46,12 +46,12 @@ def rollback(
     Added databases, volumes, domains and their guards stay, and so does all data. A second rollback undoes the first.
     If an app has this name, the command is short for `hivemind app rollback`, unless you add --stack.
     """
-    name, *others = drop_kind(names)
+    name, *others = strip_kubectl_kind(names)
     if others:
         raise click.UsageError(f"expected one stack, got {len(names)} names; --to N chooses a deploy")
     has_kind = name != names[0]
-    if is_stack or not (has_kind or _means_app(session, name)):
-        _undo(session, resolve_stack(name), to, dry_run=dry_run, yes=yes, detach=detach, timeout_s=timeout)
+    if is_stack or not (has_kind or _refers_to_app(session, name)):
+        _undo(session, resolve_stack_name(name), to, dry_run=dry_run, yes=yes, detach=detach, timeout_s=timeout)
     elif dry_run:
         raise click.UsageError(f"--dry-run is for stacks, but {name!r} is an app; add --stack for a stack of that name")
     else:
@@ -61,7 +61,7 @@ def rollback(
         roll_back_app(session, name, to, detach=detach, timeout_s=timeout)
 
 
-def _means_app(session: Session, name: str) -> bool:
+def _refers_to_app(session: Session, name: str) -> bool:
     """Return whether `name` should be treated as an app rather than a stack.
 
     It is an app unless only a stack has that name. Apps take precedence because this command was originally only for
@@ -69,14 +69,14 @@ def _means_app(session: Session, name: str) -> bool:
     """
     if name == ".":
         return False
-    if "/" in name or not _exists(session, f"/stacks/{path_part(name)}"):
+    if "/" in name or not _resource_exists(session, f"/stacks/{path_part(name)}"):
         return True
-    if is_app := _exists(session, f"/apps/{path_part(name)}"):
-        print_remark(f"note: this rolls back only the app {name}; `hivemind rollback {name} --stack` is for the stack")
+    if is_app := _resource_exists(session, f"/apps/{path_part(name)}"):
+        print_note(f"note: this rolls back only the app {name}; `hivemind rollback {name} --stack` is for the stack")
     return is_app
 
 
-def _exists(session: Session, path: str) -> bool:
+def _resource_exists(session: Session, path: str) -> bool:
     """Return whether the resource at `path` exists.
 
     A name that is ambiguous across namespaces counts as existing, so that the app's command reports the ambiguity.
@@ -114,7 +114,7 @@ def _undo(
         _print_plan(response)
     if response["deploy"] is not None:
         response = finish_deploy(
-            session, Submission(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s)
+            session, SubmittedDeploy(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s)
         )
     if session.output != "table":
         show(session.output, response)
@@ -125,14 +125,14 @@ def _undo(
 
 
 def _print_plan(plan: dict[str, Any]) -> None:
-    print_remark(plan["undoes"])
+    print_note(plan["undoes"])
     if skips := ", ".join(map(str, plan["skips"])):
-        print_remark(
+        print_note(
             f"Newer deploys ({skips}) have changed only what a rollback keeps. To undo those, use `database add` or"
             " `database rm`, `unset` for volumes, and `domain rm`."
         )
     for heading, lines in (("Changes", plan["changes"]), ("Keeps", plan["keeps"])):
         for line in (f"{heading}:", *(f"  {each}" for each in lines)) if lines else ():
-            print_remark(line)
+            print_note(line)
     for text in plan["warnings"]:
         warn(text)

@@ -16,8 +16,8 @@ from hivemind.cli.commands.stacks.run_flags import RUN_OPTIONS, RunFlags
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.deploying.compose_files import list_default_files, resolve_stack
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.deploying.compose_files import find_default_compose_files, resolve_stack_name
+from hivemind.terminal.remarks import print_note, warn
 
 _SETTINGS = {"allow_interspersed_args": False}
 _FILE = click.Path(path_type=Path)
@@ -35,8 +35,10 @@ def run(session: Session, **options: Any) -> None:
     The container has the service's image, variables, volumes and networks, but no ports. --namespace selects the stack
     (default: the current compose project). To use the local files instead, run `hivemind compose run`.
     """
-    flags, own = RunFlags(**options), session.in_namespace(session.namespace or resolve_stack("."))
-    sys.exit(_start(own, flags.make_app(_fetch_deployed(own, flags.service)), flags, interactive=flags.interactive))
+    flags, own = RunFlags(**options), session.in_namespace(session.namespace or resolve_stack_name("."))
+    sys.exit(
+        _start(own, flags.make_app(_fetch_deployed_spec(own, flags.service)), flags, interactive=flags.interactive)
+    )
 
 
 @click.command("compose-run", hidden=True, context_settings=_SETTINGS)
@@ -69,20 +71,20 @@ def compose_run(
     are started or updated first; the deployed service does not change.
     """
     from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
-    from hivemind.deploying.one_off import prepare_one_off
+    from hivemind.deploying.one_off import prepare_one_off_container
     from hivemind.deploying.project_files import read_project
     from hivemind.progress.changes import wait_for_app_change
     from hivemind.progress.events import print_event
 
     flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
     flags.make_app({})  # Validate the flags before anything is built or started.
-    interactive = flags.interactive or flags.has_terminal or _has_input()
+    interactive = flags.interactive or flags.has_terminal or _has_pending_stdin()
     if remove_orphans:
         warn("--remove-orphans is ignored: only a deploy deletes services")
-    if not (files or list_default_files(os.environ)):
-        own = session.in_namespace(name or resolve_stack("."))
-        print_remark(f"note: there is no compose file here, so this runs {flags.service} as it is deployed")
-        sys.exit(_start(own, flags.make_app(_fetch_deployed(own, flags.service)), flags, interactive=interactive))
+    if not (files or find_default_compose_files(os.environ)):
+        own = session.in_namespace(name or resolve_stack_name("."))
+        print_note(f"note: there is no compose file here, so this runs {flags.service} as it is deployed")
+        sys.exit(_start(own, flags.make_app(_fetch_deployed_spec(own, flags.service)), flags, interactive=interactive))
 
     # Reserve standard output for the container's command.
     with redirect_stdout(sys.stderr):
@@ -92,7 +94,7 @@ def compose_run(
             ConflictChoices(make_deploy_command(name, files, profiles, env_files)),
         )
         try:
-            answer = prepare_one_off(
+            answer = prepare_one_off_container(
                 own,
                 project,
                 flags.service,
@@ -107,7 +109,7 @@ def compose_run(
             if error.status != 404 or not any(text in str(error) for text in _NO_SUCH_ROUTE):
                 raise
             warn(f"this node is too old to run the files, so this runs {flags.service} as it is deployed")
-            answer = {"spec": _fetch_deployed(own, flags.service), "objects": [], "temporary": []}
+            answer = {"spec": _fetch_deployed_spec(own, flags.service), "objects": [], "temporary": []}
     temporary = answer["temporary"]
     try:
         with redirect_stdout(sys.stderr):
@@ -117,7 +119,7 @@ def compose_run(
         code = _start(own, flags.make_app(answer["spec"]), flags, interactive=interactive, image_defaults=defaults)
         if flags.detach:
             for each in temporary:
-                print_remark(f"note: after that, run `hivemind {each['kind']} rm {own.qualify(each['name'])}`")
+                print_note(f"note: after that, run `hivemind {each['kind']} rm {own.qualify(each['name'])}`")
             temporary = []
     finally:
         for each in temporary:
@@ -129,7 +131,7 @@ def _delete(session: Session, path: str) -> None:
     session.ask(lambda client: client.delete(path))
 
 
-def _fetch_deployed(session: Session, service: str) -> Mapping[str, Any]:
+def _fetch_deployed_spec(session: Session, service: str) -> Mapping[str, Any]:
     """Return the spec of the service's app, or of its job if it has a schedule. Raises ClientError."""
     try:
         return session.run(lambda client: client.app_spec(service))
@@ -157,7 +159,7 @@ def _start(
     if flags.detach:
         session.ask(lambda client: client.post("/deploy", {**body, "restart": {"policy": "no"}}))
         click.echo(body["name"])
-        print_remark(f"note: the container and its logs stay until `hivemind rm {session.qualify(body['name'])}`")
+        print_note(f"note: the container and its logs stay until `hivemind rm {session.qualify(body['name'])}`")
         return 0
     terminal = flags.has_terminal
     if (interactive or terminal) and "entrypoint" not in body:
@@ -166,7 +168,7 @@ def _start(
     return run_once(session, body, interactive=interactive or terminal, terminal=terminal)
 
 
-def _has_input() -> bool:
+def _has_pending_stdin() -> bool:
     """Return whether standard input is a file or pipe with data waiting.
 
     Being a pipe is not enough, because CI jobs often have an open pipe that stays empty.

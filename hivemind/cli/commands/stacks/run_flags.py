@@ -14,9 +14,9 @@ from msgspec import Struct
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.specs.mount_forms import parse_mounts
-from hivemind.cli.specs.short_forms import parse_pair, parse_ports
+from hivemind.cli.specs.short_forms import parse_key_value, parse_ports
 
-_LEFT_OUT = {"init_containers", "labels", "name", "sidecars"}
+_EXCLUDED_FIELDS = {"init_containers", "labels", "name", "sidecars"}
 _MOUNTS = ("volumes", "binds", "scratch", "anonymous_volumes")
 
 RUN_OPTIONS = combine_options(
@@ -90,7 +90,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
 
         if self.service_ports and self.publish:
             raise click.UsageError("--service-ports and --publish are mutually exclusive")
-        kept = {*WorkloadSpec.__struct_fields__} - _LEFT_OUT
+        kept = {*WorkloadSpec.__struct_fields__} - _EXCLUDED_FIELDS
         body = {name: value for name, value in spec.items() if name in kept and value is not None}
         ports = [port for text in self.publish for port in parse_ports("--publish", text)]
         given = {
@@ -99,7 +99,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
             "env": apply_env_flags(spec.get("env") or {}, self.env, self.env_from_file, ()),
             "user": self.user,
             "working_dir": self.workdir,
-            "labels": dict(parse_pair("--label", text) for text in self.label),
+            "labels": dict(parse_key_value("--label", text) for text in self.label),
             "ports": spec.get("ports") if self.service_ports else ports,
             "aliases": self.use_aliases and list(dict.fromkeys([self.service.lower(), *spec.get("aliases", ())])),
         }

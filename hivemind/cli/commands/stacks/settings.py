@@ -11,9 +11,9 @@ from hivemind.cli.commands.stacks import deploys
 from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.compose_files import has_project, resolve_stack
-from hivemind.deploying.submission import DeployMode, Submission
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.deploying.compose_files import has_project, resolve_stack_name
+from hivemind.deploying.submission import DeployMode, SubmittedDeploy
+from hivemind.terminal.remarks import print_note, warn
 
 STACK_OPTION = click.option(
     "--stack", metavar="NAME", help="Stack (default: --namespace, or the current compose project)."
@@ -22,9 +22,9 @@ STACK_OPTION = click.option(
 
 def choose_stack(session: Session, stack: str | None) -> str:
     if stack is not None:
-        return resolve_stack(stack)
+        return resolve_stack_name(stack)
     if not session.namespace_by_flag and has_project():
-        return resolve_stack(".")
+        return resolve_stack_name(".")
     if session.namespace is None:
         raise click.UsageError("this directory has no compose file; name the stack with --stack")
     return session.namespace
@@ -55,9 +55,9 @@ def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *,
         warn(text)
     mode = DeployMode(watched=not detach, timeout_s=timeout)
     if response["deploy"] is not None:
-        response = deploys.finish_deploy(session, Submission(stack, response), mode)
+        response = deploys.finish_deploy(session, SubmittedDeploy(stack, response), mode)
     elif "build" in changes and session.output == "table":
-        print_remark(f"Saved the build settings of stack {stack}.")
+        print_note(f"Saved the build settings of stack {stack}.")
     if response["objects"] or session.output != "table":
         deploys.show_result(session, response, mode)
 
@@ -74,7 +74,7 @@ def _wait_for_open_deploy(session: Session, stack: str, timeout_s: float) -> boo
         raise
     if deploy is None or deploy["status"] not in ("queued", "applying", "finishing", "rolling_back"):
         return False
-    print_remark(f"Waiting for deploy {deploy['number']} of stack {stack} to end.")
+    print_note(f"Waiting for deploy {deploy['number']} of stack {stack} to end.")
     with exit_on_failure():
         follow_deploy(session.in_namespace(stack), stack, deploy["number"], timeout_s)
     return True

@@ -16,32 +16,32 @@ from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.dockerfile import dockerfile
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import compose_run, run
-from hivemind.cli.commands.volumes.losses import accept_yes, track_volumes
-from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, track_deleted_volumes
+from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.output.replication import describe_durability
-from hivemind.cli.templates.list_view import list_options
-from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
-from hivemind.cli.templates.verbs import run_for_each
-from hivemind.cli.waits.waiting_operations import fetch_waits
+from hivemind.cli.templates.list_view import as_list_command
+from hivemind.cli.templates.logs import LogSource, add_log_options, print_all_logs, print_logs
+from hivemind.cli.templates.verbs import run_for_each_name
+from hivemind.cli.waits.waiting_operations import describe_waiting_operations
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.deploying.adoption import prepare_adoption
-from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.older_nodes import send_with_flag
-from hivemind.deploying.project import deploy_project, plan_project
+from hivemind.deploying.older_nodes import send_with_optional_param
+from hivemind.deploying.project import deploy_project, dry_run_project
 from hivemind.deploying.project_files import ApplicationOptions, read_project
 from hivemind.deploying.stack_deploy import FailureCause
 from hivemind.deploying.submission import DeployMode
 from hivemind.progress.changes import show_changes, wait_for_app_change
 from hivemind.progress.events import print_event
-from hivemind.progress.root_cause import describe_summary, has_root_cause, print_evidence, print_next_step
+from hivemind.progress.root_cause import describe_summary, has_root_cause, print_failure_details, print_next_step
 from hivemind.terminal.failure_impact import print_failure_impact
 from hivemind.terminal.printing import format_status, show
-from hivemind.terminal.remarks import print_remark, warn
+from hivemind.terminal.remarks import print_note, warn
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -67,23 +67,23 @@ _APP_COLUMNS = {
 }
 
 
-def _summarise(row: dict[str, Any]) -> dict[str, Any]:
+def _add_summary_columns(row: dict[str, Any]) -> dict[str, Any]:
     """Add the summary status, problem and git columns to a stack's row.
 
     A running stack may still have a problem: services that were rolled back run, but not in the requested version.
     """
     if summary := row.get("summary"):
         status, text = describe_summary(summary)
-        return {**git.summarise_source(row), "status": status, "problem": None if summary["tone"] == "good" else text}
+        return {**git.add_git_columns(row), "status": status, "problem": None if summary["tone"] == "good" else text}
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
-    problems = (row.get("message"), failed, deploys.describe_deploy(row))
-    return {**git.summarise_source(row), "problem": "; ".join(filter(None, problems)) or None}
+    problems = (row.get("message"), failed, deploys.describe_last_deploy(row))
+    return {**git.add_git_columns(row), "problem": "; ".join(filter(None, problems)) or None}
 
 
 def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
     """Yield the lines that show the stack's status, its reason, and the details of any failure."""
     if not (summary := row.get("summary")):
-        yield deploys.describe_deploy(row) or ""
+        yield deploys.describe_last_deploy(row) or ""
         return
     status, text = describe_summary(summary)
     details = cause.details if cause is not None and has_root_cause(summary) else ""
@@ -92,7 +92,7 @@ def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Itera
         yield row["message"]
 
 
-def _list_differences(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
+def _list_drift_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
     """Yield a line for each unapplied change to a stack, and for each manually changed service.
 
     Changes that the status summary or the git drift table already shows are skipped.
@@ -225,11 +225,11 @@ def deploy(
     With --repository, the cluster deploys such a project, manifests or a chart from a git repository, now and on each
     push. The flags listed after --repository change individual settings of a git stack and redeploy it.
     """
-    if adopt and (only or git.is_from_repository(source_options)):
+    if adopt and (only or git.has_git_options(source_options)):
         raise click.UsageError("--adopt takes over a whole project from its folder: omit --only and --repository")
     check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
     is_build = not files and git.is_folder_build(session, name, source_options)
-    if git.is_from_repository(source_options) and not is_build:
+    if git.has_git_options(source_options) and not is_build:
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
     from hivemind.deploying import services as stack_services
@@ -347,7 +347,9 @@ def diff(
     check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
     project, _ = read_project(name, files, profiles, env_files, session, report=print_event, check=check)
     choices = ConflictChoices(make_deploy_command(name, files, profiles, env_files, prune=prune))
-    show_changes(session, plan_project(session, project, choices, print_event, prune=prune, build=build, adopt=adopt))
+    show_changes(
+        session, dry_run_project(session, project, choices, print_event, prune=prune, build=build, adopt=adopt)
+    )
 
 
 @stack.command()
@@ -358,12 +360,12 @@ def survival(session: Session, name: str | None) -> None:
 
     NAME defaults to the current compose project.
     """
-    name = resolve_stack(name or ".")
+    name = resolve_stack_name(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/survival"))
     print_failure_impact(session.output, answer, is_qualified=False)
 
 
-def _add_verb(verb: str, path: str, text: str) -> None:
+def _add_lifecycle_command(verb: str, path: str, text: str) -> None:
     """Add the command that stops, starts or restarts the services of a stack."""
 
     @stack.command(verb, help=f"{text} NAME defaults to the current compose project.")
@@ -372,20 +374,20 @@ def _add_verb(verb: str, path: str, text: str) -> None:
     @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for each service.")
     @pass_session
     def command(session: Session, name: str | None, detach: bool, timeout: float) -> None:
-        name = resolve_stack(name or ".")
+        name = resolve_stack_name(name or ".")
         answer = session.ask(lambda client: client.post(path.format(name=path_part(name))))
         for change in () if detach else answer["objects"]:
             wait_for_app_change(replace(session, namespace=name), change, timeout)
         show_changes(session, answer)
 
 
-_add_verb("stop", "/stacks/{name}/stop", "Stop a stack's services, until `stack start` or a deploy.")
-_add_verb("start", "/stacks/{name}/start", "Start a stack's stopped or exited services.")
-_add_verb("restart", "/stacks/{name}/restart", "Replace all containers of a stack.")
+_add_lifecycle_command("stop", "/stacks/{name}/stop", "Stop a stack's services, until `stack start` or a deploy.")
+_add_lifecycle_command("start", "/stacks/{name}/start", "Start a stack's stopped or exited services.")
+_add_lifecycle_command("restart", "/stacks/{name}/restart", "Replace all containers of a stack.")
 
 
 @stack.command()
-@list_options(_COLUMNS, readable=_summarise, qualified=True, optional=("COMMIT", "SYNC", "MESSAGE"))
+@as_list_command(_COLUMNS, readable=_add_summary_columns, qualified=True, optional=("COMMIT", "SYNC", "MESSAGE"))
 def ls(session: Session) -> list[dict[str, Any]]:
     """List stacks."""
     return fetch_all_rows(session, "/stacks", "stacks")
@@ -393,34 +395,36 @@ def ls(session: Session) -> list[dict[str, Any]]:
 
 @stack.command()
 @click.argument("name", required=False)
-@details_options
+@pass_session_with_name_output
 def info(session: Session, name: str | None) -> None:
     """Show a stack's services (default: the current compose project)."""
-    name = resolve_stack(name or ".")
+    name = resolve_stack_name(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
     cause = typed(answer["cause"], FailureCause) if session.output == "table" and answer.get("cause") else None
     if session.output == "table" and answer.get("source"):
-        git.print_source(answer["source"], explained_run=None if cause is None else cause.run_id)
+        git.print_git_source(answer["source"], explained_run=None if cause is None else cause.run_id)
     for line in filter(None, _list_status_lines(answer, cause)) if session.output == "table" else ():
-        print_remark(escape_controls(line))
+        print_note(escape_controls(line))
     if cause is not None:
-        print_evidence(name, cause)
+        print_failure_details(name, cause)
         print_next_step(name, cause)
         for service in answer["services"]:
             if service["name"] in cause.blocked and service["status"] == "deploying":
                 service["status"] = "blocked"
     if session.output == "table":
         _explain_other_failure(session, name, answer, cause)
-    for line in _list_differences(answer, cause) if session.output == "table" else ():
-        print_remark(escape_controls(line))
+    for line in _list_drift_lines(answer, cause) if session.output == "table" else ():
+        print_note(escape_controls(line))
     for each in (answer.get("data_outside_volumes") or ()) if session.output == "table" else ():
-        print_remark(escape_controls(f"warning: {each['message']}"))
+        print_note(escape_controls(f"warning: {each['message']}"))
     if session.output == "table" and (status := answer.get("durable_responses")):
-        print_remark(describe_durability(status))
+        print_note(describe_durability(status))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
     print_stack_jobs(session.output, answer)
-    for line in session.ask(lambda client: fetch_waits(client, name)) if session.output == "table" else ():
-        print_remark(line)
+    for line in (
+        session.ask(lambda client: describe_waiting_operations(client, name)) if session.output == "table" else ()
+    ):
+        print_note(line)
 
 
 @stack.command()
@@ -437,7 +441,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
     from api.formats.compose.loader.sources import write
 
     path = f"/stacks/{path_part(name)}/file"
-    found = send_with_flag(lambda **flag: session.ask(lambda client: client.get(path, **flag)), "settings")
+    found = send_with_optional_param(lambda **flag: session.ask(lambda client: client.get(path, **flag)), "settings")
     if directory is not None:
         try:
             click.echo("\n".join(map(str, write(msgspec.convert(found, ComposeFiles), directory))))
@@ -452,7 +456,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
 @stack.command()
 @click.argument("name", nargs=-1)
 @click.option("--volumes", "-v", is_flag=True, help="Also delete its volumes and their data, secrets and config files.")
-@accept_yes
+@add_ignored_yes_option
 @pass_session
 def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
     """Delete stacks (default: the current compose project).
@@ -472,21 +476,21 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
         warn(f"the secrets and config files of {name} are kept, because the server is older than 0.7.0")
         return (await client.request("DELETE", path, params=params)).data
 
-    stacks = [resolve_stack(each) for each in name or ["."]]
-    run_for_each(session, stacks, work, before_output=track_volumes(session, stacks if volumes else ()))
+    stacks = [resolve_stack_name(each) for each in name or ["."]]
+    run_for_each_name(session, stacks, work, before_output=track_deleted_volumes(session, stacks if volumes else ()))
 
 
 @stack.command()
 @click.argument("name", required=False)
 @click.argument("service", nargs=-1)
 @click.option("--entry", metavar="NUMBER", help="Show the log of this deploy, build or restore from `history --all`.")
-@log_options
+@add_log_options
 def logs(session: Session, name: str | None, service: Sequence[str], entry: str | None, **options: Any) -> None:
     """Show the logs of a stack or some of its services, with the container's name on each line.
 
     Without NAME, or with ., the stack is the current compose project.
     """
-    name = resolve_stack(name or ".")
+    name = resolve_stack_name(name or ".")
     own = replace(session, namespace=name)
     if entry is not None:
         from hivemind.cli.commands.apps.pipeline import print_log

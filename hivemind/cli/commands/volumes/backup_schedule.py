@@ -10,14 +10,14 @@ import click
 
 from hivemind.cli.commands.backups.options import S3_SECRET_OPTION, S3_SERVICE_OPTIONS
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, may_ask
-from hivemind.cli.commands.volumes.requests import copy_data
-from hivemind.cli.connection.namespace_guard import change_in_namespace
+from hivemind.cli.commands.volumes.requests import post_with_long_timeout
+from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.specs.app_spec import merge, pick_given
-from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.specs.app_spec import merge_into_field, pick_given_options
+from hivemind.cli.templates.verbs import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.secret_files import read_secret_file
@@ -49,7 +49,7 @@ _DIRECT_FIELDS = (
     "verify_schedule",
     "incremental",
 )
-_S3 = ("bucket", "prefix", "endpoint", "region", "addressing_style", "access_key_id")
+_S3_FIELDS = ("bucket", "prefix", "endpoint", "region", "addressing_style", "access_key_id")
 
 
 @click.group("backup-schedule")
@@ -98,21 +98,21 @@ _OPTIONS = (
 )
 
 
-_add_options = combine_options(_OPTIONS)
+_add_schedule_options = combine_options(_OPTIONS)
 add_target_options = combine_options(_TARGET_OPTIONS)
 
 
-def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+def _apply_schedule_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Apply the flags to `body`, and return it. Raises click.UsageError for mutually exclusive flags."""
-    body |= pick_given(options, _DIRECT_FIELDS)
-    merge(body, "keep", pick_given(options, ("count", "age"), prefix="keep_"))
+    body |= pick_given_options(options, _DIRECT_FIELDS)
+    merge_into_field(body, "keep", pick_given_options(options, ("count", "age"), prefix="keep_"))
     _apply_dump_flags(body, options)
     return apply_target_flags(body, options)
 
 
 def apply_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Apply the flags for the target and the passphrase to `body`, and return it. Raises click.UsageError."""
-    s3 = pick_given(options, _S3, prefix="s3_")
+    s3 = pick_given_options(options, _S3_FIELDS, prefix="s3_")
     if options["s3_secret_key"] is not None:
         s3["secret_access_key"] = options["s3_secret_key"]
     if options["directory"] is not None and s3:
@@ -141,12 +141,12 @@ def _apply_dump_flags(body: dict[str, Any], options: dict[str, Any]) -> None:
 
 @backup_schedule.command()
 @click.argument("name")
-@_add_options
+@_add_schedule_options
 @click.option("--suspended", is_flag=True, default=None, help="Start no backups until the schedule is resumed.")
 @pass_session
 def create(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Create a backup schedule."""
-    body = _apply_flags({} if file is None else read_body(file), options) | {"name": name}
+    body = _apply_schedule_flags({} if file is None else read_body(file), options) | {"name": name}
     for required in ("volume", "schedule", "target"):
         if not body.get(required):
             flag = "--directory or --s3-bucket" if required == "target" else f"--{required}"
@@ -157,7 +157,7 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
 
 @backup_schedule.command()
 @click.argument("name")
-@_add_options
+@_add_schedule_options
 @click.option("--suspend/--resume", "suspended", default=None, help="Suspend or resume the schedule.")
 @click.option("--no-encryption", is_flag=True, help="Stop encrypting new backups.")
 @click.option("--no-dump", is_flag=True, help="Back up the volume's files again instead of dumps.")
@@ -181,7 +181,7 @@ def update(
 
     async def work(client: AsyncRequests) -> Any:
         body = (await client.get(f"/backup-schedules/{path_part(name)}"))["spec"] if file is None else read_body(file)
-        changed = _apply_flags(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
+        changed = _apply_schedule_flags(body, options) | {"name": name} | ({"passphrase": ""} if no_encryption else {})
         changed |= ({"dump": None} if no_dump else {}) | ({"approve": True} if approve else {})
         changed |= {"verify_schedule": None} if no_verify else {}
         return await client.put(f"/backup-schedules/{path_part(name)}", changed)
@@ -189,7 +189,7 @@ def update(
     show(session.output, print_warnings(session.output, session.ask(work)))
 
 
-add_list(
+add_list_command(
     backup_schedule,
     "/backup-schedules",
     "backup_schedules",
@@ -216,7 +216,7 @@ def run(session: Session, name: str, wait: bool) -> None:
 
     async def work(client: AsyncRequests) -> Any:
         started = print_warnings(session.output, await _start_backup(client, path))
-        return await _wait_for_result(client, path, "last", started["number"], "backup") if wait else started
+        return await _wait_for_run_result(client, path, "last", started["number"], "backup") if wait else started
 
     show(session.output, session.run(work))
 
@@ -254,13 +254,13 @@ def verify(session: Session, name: str) -> None:
 
     async def work(client: AsyncRequests) -> Any:
         number = (await client.post(f"{path}/verify"))["number"]
-        result = await _wait_for_result(client, path, "last_verification", number, "verification")
+        result = await _wait_for_run_result(client, path, "last_verification", number, "verification")
         return {field: value for field, value in result.items() if field != "deleted"}
 
     show(session.output, session.run(work))
 
 
-async def _wait_for_result(client: AsyncRequests, path: str, field: str, number: int, noun: str) -> dict[str, Any]:
+async def _wait_for_run_result(client: AsyncRequests, path: str, field: str, number: int, noun: str) -> dict[str, Any]:
     """Wait until run `number` has ended, and return its result from the schedule's `field`.
 
     Raises ClickException if the run failed.
@@ -336,7 +336,7 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
         target = volume
         if target is None or "/" not in target:
             path = f"/backup-schedules/{path_part(name)}"
-            schedule = await change_in_namespace(client, path, lambda: client.get(path))
+            schedule = await run_with_namespace_guard(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
         body: dict[str, Any] = {"schedule": session.add_namespace(name), "backup": backup, "node": node}
@@ -345,6 +345,6 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
         body["backup"] = backup or preview.get("source")
         if preview.get("is_kept") and may_ask(yes=yes):
             body["require_undo"] = True
-        return await copy_data(client, f"/volumes/{path_part(target)}/restore", body)
+        return await post_with_long_timeout(client, f"/volumes/{path_part(target)}/restore", body)
 
     show(session.output, session.ask(work))

@@ -7,21 +7,21 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.namespace_guard import change_in_namespace
+from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.replication import describe_failover, format_copy
+from hivemind.cli.output.replication import describe_failover, format_copy_status
 from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_note, warn
 
 if TYPE_CHECKING:
     from hivemind.client import Client
     from hivemind.client._async.requests import AsyncRequests
 
-add_policy_options = combine_options(
+add_replication_options = combine_options(
     (
         click.option("--copies", type=int, help="Number of nodes with the data, including the writer."),
         click.option(
@@ -40,7 +40,7 @@ add_policy_options = combine_options(
 
 @click.command()
 @click.argument("name")
-@add_policy_options
+@add_replication_options
 @click.option("--size", help="New size limit of a pooled volume, such as 20G; 0 for none.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait until the data is in the pool and replicated.")
 @pass_session
@@ -57,7 +57,7 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
     async def change(client: AsyncRequests) -> tuple[Any, str | None]:
         return await client.patch(path, body), client.namespace
 
-    answer, namespace = session.ask(lambda client: change_in_namespace(client, path, lambda: change(client)))
+    answer, namespace = session.ask(lambda client: run_with_namespace_guard(client, path, lambda: change(client)))
     answer = print_warnings(session.output, answer)
     if not detach and (body.get("pooled") or body.get("copies", 1) > 1):
         from hivemind.progress.replication import wait_for_replication
@@ -83,7 +83,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
 
     async def preview(client: AsyncRequests) -> Any:
         path = f"/volumes/{path_part(name)}"
-        return await change_in_namespace(
+        return await run_with_namespace_guard(
             client, path, lambda: client.post(f"{path}/promote", {**body, "dry_run": True})
         )
 
@@ -92,8 +92,8 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
         show(session.output, plan)
         return
     for copy in plan["copies"]:
-        print_remark(f"{copy['role']} on {format_copy(copy)}")
-    print_remark(plan["loss"])
+        print_note(f"{copy['role']} on {format_copy_status(copy)}")
+    print_note(plan["loss"])
     for text in plan["warnings"]:
         warn(text)
     if dry_run:
@@ -108,7 +108,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     with explain_interrupt(f"The promotion continues: {follow}"):
         volume = session.run(lambda client: _wait_for_promotion(client, path, former, timeout_s))
     if volume is None or volume["node_id"] == former:
-        print_remark(f"hivemind: {_explain_failure(volume, former, follow)}")
+        print_note(f"hivemind: {_explain_failed_promotion(volume, former, follow)}")
         sys.exit(ExitCode.GENERAL)
     if session.output == "table":
         last = (volume["replication"] or {}).get("last_failover")
@@ -139,7 +139,7 @@ async def _wait_for_promotion(client: Client, path: str, former: str, timeout_s:
     return result
 
 
-def _explain_failure(volume: Row | None, former: str, follow: str) -> str:
+def _explain_failed_promotion(volume: Row | None, former: str, follow: str) -> str:
     """Explain why the volume has not moved to another node. `volume` is None if the wait timed out."""
     if volume is None:
         return f"no replica has taken over yet, and the promotion continues: {follow}"

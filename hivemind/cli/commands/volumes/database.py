@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.stacks.databases import add, fetch_login, password, rm, show_login
+from hivemind.cli.commands.stacks.databases import add, fetch_login, password, rm, show_database_login
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
-from hivemind.cli.commands.volumes.requests import copy_data
-from hivemind.cli.connection.namespace_guard import change_in_namespace
-from hivemind.cli.connection.session import Session, details_options, pass_session
+from hivemind.cli.commands.volumes.requests import post_with_long_timeout
+from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
+from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list
-from hivemind.cli.waits.waiting_operations import run_reporting_waits
+from hivemind.cli.templates.verbs import add_list_command
+from hivemind.cli.waits.waiting_operations import run_showing_blockers
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.readable import format_size
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_remark, warn
+from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_note, warn
 from hivemind.terminal.table import escape_controls
 
 if TYPE_CHECKING:
@@ -36,9 +36,9 @@ _COLUMNS = {
     "LAG": "lag",
     "ARCHIVE": "archive",
 }
-_START_S = 900.0
+_START_TIMEOUT_S = 900.0
 """How long the commands wait for a database server to start. A restored server may have WAL to replay."""
-_FIRST_START_S = 60.0
+_FIRST_START_TIMEOUT_S = 60.0
 _STAGES = {
     "checking": "rehearsing the upgrade on a snapshot",
     "converting": "stopped; converting the data",
@@ -61,18 +61,18 @@ def _format_row(row: Row) -> Row:
     return {**row, "lag": lag, "archive": list(dict.fromkeys(each["state"] for each in row["archives"]))}
 
 
-add_list(database, "/databases", "databases", _COLUMNS, "List databases.", row=_format_row)
+add_list_command(database, "/databases", "databases", _COLUMNS, "List databases.", row=_format_row)
 
 
 @database.command()
 @click.argument("name")
 @click.option("--show-url", is_flag=True, help="Reveal an added database's URL and password. This is audited.")
-@details_options
+@pass_session_with_name_output
 def info(session: Session, name: str, show_url: bool) -> None:
     """Show how to connect to a database, and its replication, archives and recovery window."""
     login = fetch_login(session, name, show_url=show_url)
     if login is not None and login["engine"] != "postgres":
-        show_login(session, login)
+        show_database_login(session, login)
         return
 
     async def read(client: AsyncRequests) -> Row:
@@ -82,7 +82,7 @@ def info(session: Session, name: str, show_url: bool) -> None:
             try:
                 path, params = f"/databases/{path_part(name)}/restore-ranges", {"namespace": row["namespace"]}
                 # Use a long timeout, because a node may have to list the whole backup target.
-                found = (await client.request("GET", path, params=params, timeout_s=_START_S)).data
+                found = (await client.request("GET", path, params=params, timeout_s=_START_TIMEOUT_S)).data
             except ApiError as error:
                 # Still show the other details, which matter most while the database's node is unreachable.
                 found["problems"] = [error.message]
@@ -95,7 +95,7 @@ def info(session: Session, name: str, show_url: bool) -> None:
         # permission.
         if login is None or error.status not in (403, 404):
             raise
-        show_login(session, login)
+        show_database_login(session, login)
         return
     if session.output != "table":
         show(session.output, row | (login or {}))
@@ -103,8 +103,8 @@ def info(session: Session, name: str, show_url: bool) -> None:
     problems = row.pop("problems")
     row["ranges"] = [
         {
-            "from": _format_second(each["first"]),
-            "to": _format_second(each["last"]),
+            "from": _format_timestamp(each["first"]),
+            "to": _format_timestamp(each["last"]),
             "schedule": each["schedule"],
             "data": ("present" if each["is_present"] else "earlier") + ", latest" * each.get("is_latest", False),
             "history": each.get("history"),
@@ -116,7 +116,7 @@ def info(session: Session, name: str, show_url: bool) -> None:
     ]
     if row["volume"] is not None and not row["archives"]:
         row["archives"] = _explain_no_archives(session, row)
-    show_login(session, row | (login or {}))
+    show_database_login(session, row | (login or {}))
     for problem in problems:
         warn(f"the recovery window may be incomplete: {escape_controls(problem)}")
 
@@ -137,12 +137,12 @@ def _explain_no_archives(session: Session, database: Row) -> str:
     return f"none: they need backups of the stack (`hivemind backup init`){pool}"
 
 
-def _format_second(text: str) -> str:
+def _format_timestamp(text: str) -> str:
     """Format an API timestamp to the second, in the form that --to accepts."""
     return f"{datetime.fromisoformat(text).astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -> datetime | None:
+def _parse_restore_time(context: click.Context, parameter: click.Parameter, text: str) -> datetime | None:
     """Parse --to into a UTC time, or None for `latest`. A time without a zone is in this machine's time zone."""
     if text == "latest":
         return None
@@ -156,7 +156,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, text: str) -
 def _find_database_to_change(session: Session, name: str) -> tuple[Session, Row]:
     """Look up the database that the user wants to change. Return a session for its namespace, and its row."""
     path = f"/databases/{path_part(name)}"
-    row = session.ask(lambda client: change_in_namespace(client, path, lambda: client.get(path)))
+    row = session.ask(lambda client: run_with_namespace_guard(client, path, lambda: client.get(path)))
     return replace(session, namespace=row["namespace"]), row
 
 
@@ -168,7 +168,7 @@ def _fetch_app(session: Session, name: str) -> Row:
 def _wait_for_server(session: Session, name: str) -> None:
     from hivemind.progress.app_progress import wait_for_replicas
 
-    wait_for_replicas(session, name, _START_S)
+    wait_for_replicas(session, name, _START_TIMEOUT_S)
 
 
 async def _wait_for_first_start(client: Client, name: str) -> None:
@@ -179,10 +179,10 @@ async def _wait_for_first_start(client: Client, name: str) -> None:
         return (await client.get(f"/databases/{path_part(name)}"))["volume"] is not None
 
     # After a timeout, continue anyway: the API then rejects the restore with the reason.
-    await poll_until(look, _FIRST_START_S)
+    await poll_until(look, _FIRST_START_TIMEOUT_S)
 
 
-def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
+def _wait_after_data_replaced(session: Session, before: Row, answer: Row) -> None:
     """Wait for the database to restart with its replaced data, and print `answer`.
 
     Also print the lines of the user's app file that must be updated. `before` is the app from before the replacement.
@@ -201,7 +201,7 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
     finally:
         # Print this even if the app does not start, because its spec has changed.
         if lines:
-            print_remark(f"If a file describes {before['name']}, change these lines in it before the next deploy:")
+            print_note(f"If a file describes {before['name']}, change these lines in it before the next deploy:")
             click.echo("\n".join(f"  {escape_controls(line)}" for line in lines), err=True)
 
 
@@ -210,7 +210,7 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
 @click.option(
     "--to",
     required=True,
-    callback=_parse_time,
+    callback=_parse_restore_time,
     metavar="TIME",
     help='latest, or a time such as "2026-03-01 14:02", local unless it ends in Z or an offset.',
 )
@@ -246,7 +246,7 @@ def restore(
     schedule = schedule and session.add_namespace(schedule)
     session, row = _find_database_to_change(session, name)
     if row["volume"] is None and row["protection"] != "stopped":
-        print_remark(f"Waiting for the first start of {row['name']}.")
+        print_note(f"Waiting for the first start of {row['name']}.")
         session.run(lambda client: _wait_for_first_start(client, row["name"]))
     path = f"/databases/{path_part(row['name'])}/restore"
     body = {
@@ -258,10 +258,10 @@ def restore(
     # Send these fields only if set, because older servers reject them.
     body |= {key: value for key, value in (("history", history), ("node", node)) if value is not None}
     if to is not None:
-        print_remark(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
+        print_note(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
     if dry_run or replaces:
         plan = print_warnings(
-            session.output, session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
+            session.output, session.ask(lambda client: post_with_long_timeout(client, path, {**body, "dry_run": True}))
         )
         if dry_run:
             show(session.output, plan)
@@ -270,14 +270,15 @@ def restore(
             # Pin the WAL history (the line of archived data) that the user approves, because the default could change
             # during the prompt.
             body["history"] = plan["history"]
-        print_remark(escape_controls(plan["message"]))
+        print_note(escape_controls(plan["message"]))
         confirm("Replace the data?", yes=yes)
     before = _fetch_app(session, row["name"]) if replaces else None
     answer = print_warnings(
-        session.output, run_reporting_waits(session, row["name"], lambda client: copy_data(client, path, body))
+        session.output,
+        run_showing_blockers(session, row["name"], lambda client: post_with_long_timeout(client, path, body)),
     )
     if before is not None:
-        _finish_replacement(session, before, answer)
+        _wait_after_data_replaced(session, before, answer)
     else:
         _wait_for_server(session, answer["name"])
         show(session.output, answer)
@@ -314,15 +315,15 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
 
     if not check and may_ask(yes=yes):
         trial = _wait_for_upgrade(session, row, begin(is_trial=True)["id"], "check", warned)
-        print_remark(f"{escape_controls(trial['message'])}.")
+        print_note(f"{escape_controls(trial['message'])}.")
         confirm(f"Stop {name} and upgrade it to {image}{', despite these warnings' if warned else ''}?", yes=yes)
     before = _fetch_app(session, name)
     begun, argument = begin(is_trial=check), session.qualify(name)
     if detach:
         show(session.output, begun)
-        print_remark(f"`hivemind database info {argument}` shows the progress, and what the upgrade drops.")
+        print_note(f"`hivemind database info {argument}` shows the progress, and what the upgrade drops.")
         if not check:
-            print_remark(
+            print_note(
                 f"If a file describes {name}, give it the image and the mount path that"
                 f" `hivemind app export {argument}` shows after the upgrade."
             )
@@ -331,7 +332,7 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
     if check:
         show(session.output, answer)
     else:
-        _finish_replacement(session, before, answer)
+        _wait_after_data_replaced(session, before, answer)
 
 
 def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, warned: set[str]) -> Row:
@@ -379,9 +380,9 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
                 warned.add(text)
                 warn(escape_controls(text))
         if found["finished_at"] is None and found["message"] and found["message"] != seen.get("message"):
-            print_remark(escape_controls(f"{name}: {found['message']}"))
+            print_note(escape_controls(f"{name}: {found['message']}"))
         if found["stage"] != seen.get("stage") and found["stage"] in _STAGES:
-            print_remark(f"{name}: {_STAGES[found['stage']]}")
+            print_note(f"{name}: {_STAGES[found['stage']]}")
         seen = found
         return found["finished_at"] is not None
 
@@ -404,7 +405,9 @@ def undo(session: Session, name: str, yes: bool) -> None:
 
     async def send(client: AsyncRequests) -> Any:
         preview = await confirm_data_loss(client, volume, "Revert to it?", yes=yes, by="undo")
-        return await copy_data(client, f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
+        return await post_with_long_timeout(
+            client, f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")}
+        )
 
     before = _fetch_app(session, row["name"])
-    _finish_replacement(session, before, run_reporting_waits(session, volume, send))
+    _wait_after_data_replaced(session, before, run_showing_blockers(session, volume, send))

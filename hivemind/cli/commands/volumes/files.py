@@ -19,7 +19,14 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ClientError
 from hivemind.terminal.remarks import warn
 from runtime.volumes.archives.archive import ArchiveError, check_archive
-from runtime.volumes.archives.sealing import CHUNK_BYTES, MAGIC, KeyUnavailable, SealBroken, Sealer, decrypt_chunks
+from runtime.volumes.archives.sealing import (
+    CHUNK_BYTES,
+    MAGIC,
+    KeyUnavailable,
+    SealBroken,
+    StreamEncryptor,
+    decrypt_chunks,
+)
 from runtime.volumes.results import FAILURE_MARK
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
@@ -41,7 +48,7 @@ async def write_backup(
     Raises ClientError, OSError, or click.ClickException if the response is not a complete archive.
     """
     try:
-        sealer = None if passphrase is None else Sealer(passphrase)
+        sealer = None if passphrase is None else StreamEncryptor(passphrase)
     except KeyUnavailable as error:
         raise click.ClickException(f"{file} was not written: {error}") from error
     tail = b""
@@ -81,7 +88,7 @@ async def write_backup(
         return out.tell()
 
 
-async def restore_from(
+async def restore_volume_from_file(
     client: Client, name: str, file: Path, node: str | None, passphrases: Sequence[bytes] | None
 ) -> Any:
     """Restore a volume from a file.
@@ -97,9 +104,9 @@ async def restore_from(
         else:
             passphrase = _find_passphrase(source, passphrases, file)
             # Check the whole file first: a damaged one must not replace any data.
-            for _ in _decrypt(source, passphrase, file):
+            for _ in _decrypt_backup(source, passphrase, file):
                 pass
-            pieces = _decrypt(source, passphrase, file)
+            pieces = _decrypt_backup(source, passphrase, file)
         params = {} if node is None else {"node": node}
         answer = await client.upload(f"/volumes/{path_part(name)}/restore", iterate_in_thread(pieces), **params)
         return answer.data
@@ -112,12 +119,12 @@ def _find_passphrase(source: BinaryIO, passphrases: Sequence[bytes], file: Path)
     """
     for passphrase in passphrases:
         with suppress(click.ClickException):
-            next(_decrypt(source, passphrase, file), b"")
+            next(_decrypt_backup(source, passphrase, file), b"")
             return passphrase
     return passphrases[0]
 
 
-def _decrypt(source: BinaryIO, passphrase: bytes, file: Path) -> Iterator[bytes]:
+def _decrypt_backup(source: BinaryIO, passphrase: bytes, file: Path) -> Iterator[bytes]:
     source.seek(len(MAGIC))
     try:
         yield from decrypt_chunks(source, passphrase)

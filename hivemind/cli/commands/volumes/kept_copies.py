@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import accept_yes
-from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
+from hivemind.cli.commands.volumes.requests import add_backup_options, post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.list_view import Row, list_options
-from hivemind.cli.templates.verbs import add_list, add_request
-from hivemind.cli.waits.waiting_operations import run_reporting_waits
+from hivemind.cli.templates.list_view import Row, as_list_command
+from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.waits.waiting_operations import run_showing_blockers
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import warn
@@ -39,7 +39,7 @@ _FILE_COLUMNS = {
     "MODIFIED": "modified_at",
     "RECOVERABLE": "recoverable",
 }
-_RECOVER_S = 86400.0
+_RECOVER_TIMEOUT_S = 86400.0
 
 
 @click.group()
@@ -47,10 +47,10 @@ def kept() -> None:
     """Manage kept copies: former volume data that is no longer in use."""
 
 
-add_list(kept, "/kept-copies", "kept_copies", _COLUMNS, "List kept copies.", qualified=False)
+add_list_command(kept, "/kept-copies", "kept_copies", _COLUMNS, "List kept copies.", qualified=False)
 add_request(kept, "info", "GET", "/kept-copies/{id}", "Show a kept copy.")
 add_request(kept, "delete", "DELETE", "/kept-copies/{id}", "Delete kept copies and their contents.")
-accept_yes(kept.commands["delete"])
+add_ignored_yes_option(kept.commands["delete"])
 
 
 @kept.command()
@@ -79,15 +79,15 @@ def restore(session: Session, id: str, volume: str | None) -> None:
     """
 
     async def work(client: AsyncRequests) -> Any:
-        return await copy_data(client, f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
+        return await post_with_long_timeout(client, f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
 
-    show(session.output, run_reporting_waits(session, id, work))
+    show(session.output, run_showing_blockers(session, id, work))
 
 
 @kept.command()
 @click.argument("id")
 @click.argument("directory", required=False)
-@list_options(_FILE_COLUMNS)
+@as_list_command(_FILE_COLUMNS)
 def files(session: Session, id: str, directory: str | None) -> list[Row]:
     """List the changes that were not replicated before a failover.
 
@@ -123,4 +123,7 @@ def recover(session: Session, id: str, paths: Sequence[str]) -> None:
     The apps keep running. No file is overwritten; database and lock files are skipped.
     """
     path, body = f"/kept-copies/{path_part(id)}/recover", {"paths": list(paths)}
-    show(session.output, session.ask(lambda client: client.request("POST", path, body=body, timeout_s=_RECOVER_S)).data)
+    show(
+        session.output,
+        session.ask(lambda client: client.request("POST", path, body=body, timeout_s=_RECOVER_TIMEOUT_S)).data,
+    )

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.client.address import path_part
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.cli.connection.session import Session
     from hivemind.client._async.requests import AsyncRequests
 
 add_yes_option = click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
-accept_yes = click.option(
+add_ignored_yes_option = click.option(
     "--yes", "-y", is_flag=True, expose_value=False, help="Accepted, although there is no prompt."
 )
 """For commands that delete data without a prompt, so that scripts can pass --yes to every destructive command."""
@@ -33,7 +33,7 @@ def confirm(question: str, *, yes: bool) -> None:
         click.confirm(question, abort=True, err=True)
 
 
-def track_volumes(session: Session, namespaces: Sequence[str]) -> Callable[[], None]:
+def track_deleted_volumes(session: Session, namespaces: Sequence[str]) -> Callable[[], None]:
     """List the volumes in `namespaces`, and return a function that prints those that have been deleted since.
 
     The server decides which volumes belong to a stack or tenant, so the CLI reports the observed difference.
@@ -42,7 +42,7 @@ def track_volumes(session: Session, namespaces: Sequence[str]) -> Callable[[], N
 
     def report() -> None:
         if before and (deleted := sorted(before - _list_volumes(session, namespaces))):
-            print_remark(f"Deleted the data of volume{'s' * (len(deleted) > 1)} {', '.join(deleted)}.")
+            print_note(f"Deleted the data of volume{'s' * (len(deleted) > 1)} {', '.join(deleted)}.")
 
     return report
 
@@ -89,6 +89,6 @@ async def confirm_data_loss(
         return {}
     if preview["loses_data"]:
         for remark in filter(None, (first, preview["message"])):
-            print_remark(remark)
+            print_note(remark)
         confirm(question, yes=yes)
     return preview

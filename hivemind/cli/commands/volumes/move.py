@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError, ClientError
 from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -39,9 +39,9 @@ def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
         show(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
         return
     if session.ask(lambda client: _is_in_pool(client, path)):
-        answer = session.run(lambda client: _move(client, path, node))
+        answer = session.run(lambda client: _move_with_progress(client, path, node))
     else:
-        answer = session.ask(lambda client: copy_data(client, f"{path}/move", {"node": node}))
+        answer = session.ask(lambda client: post_with_long_timeout(client, f"{path}/move", {"node": node}))
     show(session.output, print_warnings(session.output, answer))
 
 
@@ -55,14 +55,14 @@ async def _is_in_pool(client: AsyncRequests, path: str) -> bool:
         return False  # A user may have permission to move a volume but not to read it.
 
 
-async def _move(client: Client, path: str, node: str) -> Any:
+async def _move_with_progress(client: Client, path: str, node: str) -> Any:
     import trio
 
     answer, refusal = None, None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_show_progress, client, path)
         try:
-            answer = await copy_data(client, f"{path}/move", {"node": node})
+            answer = await post_with_long_timeout(client, f"{path}/move", {"node": node})
         except ClientError as error:
             refusal = error  # Raising it inside the nursery would wrap it in an exception group.
         nursery.cancel_scope.cancel()
@@ -88,9 +88,9 @@ async def _show_progress(client: Client, path: str) -> None:
         line = _describe_move(volume)
         if line and not shown:
             where = f"{volume['name']} -n {volume['namespace']}"
-            print_remark(f"The move continues after Ctrl-C: `hivemind volume move {where} --cancel` cancels it")
+            print_note(f"The move continues after Ctrl-C: `hivemind volume move {where} --cancel` cancels it")
         if line and line != shown:
-            print_remark(line)
+            print_note(line)
             shown = line
         return False
 

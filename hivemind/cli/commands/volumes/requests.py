@@ -37,6 +37,6 @@ def add_backup_options(command: Any) -> Any:
     return compression(passphrase(command))
 
 
-async def copy_data(client: AsyncRequests, path: str, body: Any) -> Any:
+async def post_with_long_timeout(client: AsyncRequests, path: str, body: Any) -> Any:
     """POST `body` with the long timeout, and return the response's data. Raises ApiError or ServerUnreachable."""
     return (await client.request("POST", path, body=body, timeout_s=_TIMEOUT_S)).data

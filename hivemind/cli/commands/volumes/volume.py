@@ -11,25 +11,25 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from consensus.model.quantity import duration_text
+from consensus.model.quantity import format_duration
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
-from hivemind.cli.commands.volumes.copies import add_policy_options, promote, update
+from hivemind.cli.commands.volumes.copies import add_replication_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.move import move
-from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
-from hivemind.cli.connection.namespace_guard import change_in_namespace
+from hivemind.cli.commands.volumes.requests import add_backup_options, post_with_long_timeout
+from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.secret_options import secret_file_option
-from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
-from hivemind.cli.specs.short_forms import parse_pair
-from hivemind.cli.templates.list_view import Row, list_options
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each
-from hivemind.cli.waits.waiting_operations import report_waits, run_reporting_waits
+from hivemind.cli.output.replication import add_replication_columns, format_volume, list_replication_notes
+from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.templates.list_view import Row, as_list_command
+from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each_name
+from hivemind.cli.waits.waiting_operations import await_showing_blockers, run_showing_blockers
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.secret_files import list_passphrases
+from hivemind.secret_files import list_passphrase_candidates
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.readable import format_size
 from hivemind.terminal.remarks import warn
@@ -93,16 +93,16 @@ def _choose_list_columns(usage: bool) -> dict[str, str]:
 
 
 def _format_row(row: Row) -> Row:
-    row = add_copy_cells(row)
+    row = add_replication_columns(row)
     return row if row.get("bytes") is None else {**row, "bytes": format_size(row["bytes"])}
 
 
 @volume.command("ls")
 @click.option("--usage", is_flag=True, help="Add the column USED, measured by the nodes for local volumes.")
-@list_options(
+@as_list_command(
     _COLUMNS,
     readable=_format_row,
-    notes=list_copy_notes,
+    notes=list_replication_notes,
     qualified=True,
     choose_columns=_choose_list_columns,
     optional=_REPLICATION_COLUMNS,
@@ -116,12 +116,12 @@ def ls(session: Session, usage: bool) -> Sequence[Row]:
     rows = fetch_all_rows(session, "/volumes", "volumes")
 
     async def measure(client: AsyncRequests) -> list[Row]:
-        return [{**row, "bytes": await _fetch_usage(client, row)} for row in rows]
+        return [{**row, "bytes": await _fetch_disk_usage(client, row)} for row in rows]
 
     return session.ask(measure) if usage else rows
 
 
-async def _fetch_usage(client: AsyncRequests, row: Row) -> int | None:
+async def _fetch_disk_usage(client: AsyncRequests, row: Row) -> int | None:
     """Return the size of a volume's data in bytes.
 
     Returns None if the volume has no data on a node. Also returns None, with a warning, if the size cannot be measured.
@@ -161,7 +161,7 @@ add_request(volume, "info", "GET", "/volumes/{name}", "Show a volume.", readable
     type=click.Choice(["warn", "refuse"]),
     help="Action if no quota can enforce the size (default: warn).",
 )
-@add_policy_options
+@add_replication_options
 @pass_session
 def create(session: Session, name: str, kind: str, labels: Sequence[str], **options: Any) -> None:
     """Create a volume."""
@@ -169,7 +169,7 @@ def create(session: Session, name: str, kind: str, labels: Sequence[str], **opti
     given = {key: value for key, value in options.items() if value is not None}
     body: dict[str, Any] = {"name": name, "type": kind, **given}
     if labels:
-        body["labels"] = dict(parse_pair("--label", text) for text in labels)
+        body["labels"] = dict(parse_key_value("--label", text) for text in labels)
     answer = session.ask(lambda client: client.post("/volumes/create", body))
     show(session.output, print_warnings(session.output, answer))
 
@@ -192,19 +192,19 @@ def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> Non
         end_s, had_users = time.monotonic() + _STOP_TIMEOUT_S, True
         while True:
             try:
-                return await change_in_namespace(client, path, lambda: client.post("/volumes/delete", body))
+                return await run_with_namespace_guard(client, path, lambda: client.post("/volumes/delete", body))
             except ApiError as error:
                 if error.status != 409 or time.monotonic() > end_s:
                     raise
                 # The last container may have stopped since the request was rejected, so a volume without users gets one
                 # more attempt.
                 users = (await client.get(path))["used_by"]
-                if not (users or had_users) or await _has_app(client, users):
+                if not (users or had_users) or await _any_app_still_exists(client, users):
                     raise
             had_users = bool(users)
             await client._pause(_PAUSE_S)
 
-    run_for_each(session, name, work)
+    run_for_each_name(session, name, work)
 
 
 async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
@@ -216,13 +216,13 @@ async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
             raise
         return confirm("Permanently delete the volume and its data?", yes=False)
     if row["type"] == "local" and row["node_id"] is not None and row.get("status") in (None, "present", "unknown"):
-        size_bytes = await _fetch_usage(client, row)
+        size_bytes = await _fetch_disk_usage(client, row)
         data = "its data" if size_bytes is None else f"its {format_size(size_bytes)} of data"
         confirm(f"Permanently delete volume {row['namespace']}/{row['name']} with {data}?", yes=False)
     return None
 
 
-async def _has_app(client: AsyncRequests, containers: Sequence[str]) -> bool:
+async def _any_app_still_exists(client: AsyncRequests, containers: Sequence[str]) -> bool:
     """Return whether the app of any of the containers still exists.
 
     After ``rm web``, the app is gone and its containers are only stopping.
@@ -261,7 +261,9 @@ def backup(session: Session, name: str, file: Path, compression: str, passphrase
 @click.argument("name")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
-@secret_file_option("--passphrase-file", "passphrases", list_passphrases, help="File with the backup's passphrase.")
+@secret_file_option(
+    "--passphrase-file", "passphrases", list_passphrase_candidates, help="File with the backup's passphrase."
+)
 @add_yes_option
 @pass_session
 def restore(
@@ -271,17 +273,19 @@ def restore(
 
     If the volume's node is down, the backup is restored on another node, and the old data becomes a kept copy.
     """
-    from hivemind.cli.commands.volumes.files import restore_from
+    from hivemind.cli.commands.volumes.files import restore_volume_from_file
 
-    age = f"{file} was written {duration_text(max(1.0, time.time() - file.stat().st_mtime))} ago."
+    age = f"{file} was written {format_duration(max(1.0, time.time() - file.stat().st_mtime))} ago."
 
     async def send(client: Client) -> Any:
         await confirm_data_loss(client, name, "Restore it?", yes=yes, first=age, node=node)
-        return await restore_from(client, name, file, node, passphrases)
+        return await restore_volume_from_file(client, name, file, node, passphrases)
 
     async def work(client: Client) -> Any:
         path = f"/volumes/{path_part(name)}"
-        return await report_waits(client, name, lambda _: change_in_namespace(client, path, lambda: send(client)))
+        return await await_showing_blockers(
+            client, name, lambda _: run_with_namespace_guard(client, path, lambda: send(client))
+        )
 
     show(session.output, session.run(work))
 
@@ -301,7 +305,7 @@ def reset(session: Session, name: str, yes: bool) -> None:
         await confirm_data_loss(client, name, "Continue with an empty volume?", yes=yes, by="reset")
         return await client.post(f"{path}/reset")
 
-    show(session.output, session.ask(lambda client: change_in_namespace(client, path, lambda: send(client))))
+    show(session.output, session.ask(lambda client: run_with_namespace_guard(client, path, lambda: send(client))))
 
 
 @volume.command()
@@ -319,11 +323,13 @@ def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
 
     async def send(client: AsyncRequests) -> Any:
         preview = await confirm_data_loss(client, name, "Revert to it?", yes=yes, by="undo", **chosen)
-        return await copy_data(client, f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
+        return await post_with_long_timeout(client, f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
 
     show(
         session.output,
-        run_reporting_waits(session, name, lambda client: change_in_namespace(client, path, lambda: send(client))),
+        run_showing_blockers(
+            session, name, lambda client: run_with_namespace_guard(client, path, lambda: send(client))
+        ),
     )
 
 
@@ -334,7 +340,10 @@ def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
 def clone(session: Session, name: str, new_name: str) -> None:
     """Copy a volume to the new volume NEW_NAME on the same node."""
     body = {"name": new_name}
-    show(session.output, session.ask(lambda client: copy_data(client, f"/volumes/{path_part(name)}/clone", body)))
+    show(
+        session.output,
+        session.ask(lambda client: post_with_long_timeout(client, f"/volumes/{path_part(name)}/clone", body)),
+    )
 
 
 @volume.command()
@@ -344,7 +353,10 @@ def clone(session: Session, name: str, new_name: str) -> None:
 def snapshot(session: Session, name: str, snapshot_name: str) -> None:
     """Create SNAPSHOT_NAME, a read-only snapshot of a volume."""
     body = {"name": snapshot_name}
-    show(session.output, session.ask(lambda client: copy_data(client, f"/volumes/{path_part(name)}/snapshots", body)))
+    show(
+        session.output,
+        session.ask(lambda client: post_with_long_timeout(client, f"/volumes/{path_part(name)}/snapshots", body)),
+    )
 
 
 @volume.command()
@@ -367,6 +379,6 @@ def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None
 
     async def send(client: AsyncRequests) -> Any:
         await confirm_data_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
-        return await copy_data(client, f"{path}/rollback", {"snapshot": snapshot_name})
+        return await post_with_long_timeout(client, f"{path}/rollback", {"snapshot": snapshot_name})
 
-    show(session.output, session.ask(lambda client: change_in_namespace(client, path, lambda: send(client))))
+    show(session.output, session.ask(lambda client: run_with_namespace_guard(client, path, lambda: send(client))))

@@ -17,7 +17,7 @@ from consensus.model.recovery_point import SNAPSHOT_PREFIX, StoredData, parse_id
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import compute_id
 from runtime.backups.repository.restic.index import run_blocking
-from runtime.backups.repository.restic.packs import Blob, NewPack, make_key
+from runtime.backups.repository.restic.packs import Blob, NewPack, make_blob_key
 from runtime.backups.repository.restic.project import write_project
 from runtime.backups.repository.restic.store import SNAPSHOTS
 from runtime.backups.repository.restic.trees import DUMP, Node, TreeBuilder, format_time
@@ -28,14 +28,14 @@ from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.retries import Backoff, StoreUnavailable
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.thread_streams import ThreadReader, rechunk
-from runtime.waiting import open_plain_nursery, wait_all
+from runtime.waiting import open_first_error_nursery, wait_all
 
 T = TypeVar("T")
 _PARALLEL_UPLOADS = 3
 _REPAIRED = "data that the repository has lost, or that is damaged there, was uploaded again"
 
 
-class _Staged(Struct, frozen=True):
+class _StagedPack(Struct, frozen=True):
     """The position and blobs of a pack that is staged in the scratch file."""
 
     offset: int
@@ -69,11 +69,11 @@ class SnapshotBackup:
         self._open_scratch, self._progress, self._is_excluded = open_scratch, progress, is_excluded
         self._digest_key = secrets.token_bytes(32)
         self._uploaded: Pass | None = None
-        self._staged: tuple[Pass, IO[bytes], list[_Staged]] | None = None
+        self._staged: tuple[Pass, IO[bytes], list[_StagedPack]] | None = None
         self._has_repaired = False
         self.is_incomplete = False
 
-    def build_on(self, previous: StoredData) -> None:
+    def use_as_base(self, previous: StoredData) -> None:
         """Use `previous` as the parent snapshot, so that unchanged files are skipped."""
         if previous.tree:
             self._uploaded = Pass(tree=previous.tree, settled_s=previous.settled_s)
@@ -81,17 +81,17 @@ class SnapshotBackup:
     async def upload(self, root: Path, began_s: float | None = None) -> None:
         """Read `root` and upload its new blobs. For a snapshot, `began_s` must be a time before it was taken."""
         read = partial(self._read, root, time.time() if began_s is None else began_s, is_frozen=False)
-        self._uploaded, self._staged = await self._upload_from(read), None
+        self._uploaded, self._staged = await self._run_and_upload_packs(read), None
 
     async def stage(self, root: Path) -> None:
         """Read `root` again into a local file without using the network, for example while its writers are frozen.
 
         If this is cancelled or fails, the backup is unchanged.
         """
-        file, packs = self._open_scratch(), list[_Staged]()
+        file, packs = self._open_scratch(), list[_StagedPack]()
 
         def keep(pack: NewPack) -> None:
-            packs.append(_Staged(file.tell(), len(pack.data), pack.blobs))
+            packs.append(_StagedPack(file.tell(), len(pack.data), pack.blobs))
             file.write(pack.data)
 
         try:
@@ -106,7 +106,7 @@ class SnapshotBackup:
         if self._staged is not None:
             staged, file, packs = self._staged
 
-            def read(pack: _Staged) -> NewPack:
+            def read(pack: _StagedPack) -> NewPack:
                 file.seek(pack.offset)
                 return NewPack(file.read(pack.length), pack.blobs)
 
@@ -115,7 +115,7 @@ class SnapshotBackup:
             self._uploaded, self._staged = staged, None
         assert self._uploaded is not None, "no pass has been completed"
         assert self._uploaded.is_local, "no pass has been completed"
-        return await self._commit(self._uploaded, is_dump=False)
+        return await self._commit_snapshot(self._uploaded, is_dump=False)
 
     async def write_dump(self, pieces: AsyncIterator[bytes]) -> StoredData:
         """Store a database dump from the chunks in `pieces`, which are in the format of `dump_format`."""
@@ -133,12 +133,14 @@ class SnapshotBackup:
             writer.flush()
             return Pass(tree=root, settled_s=0.0)
 
-        done = await self._upload_from(write)
-        return await self._commit(replace(done, size_bytes=source.received_bytes), is_dump=True)
+        done = await self._run_and_upload_packs(write)
+        return await self._commit_snapshot(replace(done, size_bytes=source.received_bytes), is_dump=True)
 
     async def write_project(self, files: Mapping[str, bytes]) -> StoredData:
         """Store a compose project. `files` maps relative paths to contents."""
-        return await self._commit(await self._upload_from(partial(write_project, self._point_id, files)), is_dump=False)
+        return await self._commit_snapshot(
+            await self._run_and_upload_packs(partial(write_project, self._point_id, files)), is_dump=False
+        )
 
     def _read(self, root: Path, began_s: float, writer: BlobWriter, *, is_frozen: bool) -> Pass:
         with require_same_directory(root):
@@ -154,12 +156,12 @@ class SnapshotBackup:
                 is_excluded=self._is_excluded,
             ).write_all()
 
-    async def _upload_from(self, write: Callable[[BlobWriter], T]) -> T:
+    async def _run_and_upload_packs(self, write: Callable[[BlobWriter], T]) -> T:
         """Run `write` in a thread, uploading the packs that it produces concurrently."""
         slots = trio.Semaphore(_PARALLEL_UPLOADS)
 
         async def upload(packs: list[NewPack]) -> None:
-            keys = [make_key(each.type, each.id) for each in packs[0].blobs]
+            keys = [make_blob_key(each.type, each.id) for each in packs[0].blobs]
             await self._blobs.write_pack(packs.pop(), self._point_id)
             writer.pending.difference_update(keys)
             slots.release()
@@ -169,12 +171,12 @@ class SnapshotBackup:
             nursery.start_soon(upload, [pack])
 
         writer = BlobWriter(self._blobs, lambda pack: trio.from_thread.run(begin_upload, pack))
-        async with open_plain_nursery() as nursery:
+        async with open_first_error_nursery() as nursery:
             result = await run_blocking(write, writer)
         self._has_repaired |= writer.has_repaired
         return result
 
-    async def _commit(self, done: Pass, *, is_dump: bool) -> StoredData:
+    async def _commit_snapshot(self, done: Pass, *, is_dump: bool) -> StoredData:
         """Write the snapshot, and make sure that all its blobs are safe from concurrent prunes.
 
         Once the snapshot exists, every prune keeps its data. Blobs in packs that a prune marked earlier are copied to
@@ -192,7 +194,7 @@ class SnapshotBackup:
             await blobs.refresh()
 
         # This backup has kept all its trees locally, so reading them does not depend on the listings.
-        await wait_all(publish, partial(run_blocking, blobs.require_tree, done.tree))
+        await wait_all(publish, partial(run_blocking, blobs.mark_tree_needed, done.tree))
         if not (survey := await blobs.secure(self._point_id)).is_safe:
             raise StoreError(f"data in {store} was deleted or damaged during the backup; the next one uploads it again")
         return StoredData(

@@ -19,10 +19,10 @@ from runtime.backups.repository.restic.packs import (
     PackBuilder,
     PackList,
     check_id,
-    expand,
-    make_key,
+    decompress_blob,
+    make_blob_key,
 )
-from runtime.backups.repository.restic.store import DATA, INDEX, PARALLEL_REQUESTS, ResticStore, run_each
+from runtime.backups.repository.restic.store import DATA, INDEX, PARALLEL_REQUESTS, ResticStore, run_each_concurrently
 from runtime.backups.repository.restic.trees import Node, decode_tree
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 
@@ -69,7 +69,9 @@ class Blobs(Catalog):
                 pack.run = run
                 await self.write_index(listed, run)
 
-        await run_each(adopt, [each for each in self.index.list_packs() if each.is_sound and not each.index_files])
+        await run_each_concurrently(
+            adopt, [each for each in self.index.list_packs() if each.is_intact_and_unmarked and not each.index_files]
+        )
 
     async def mark_truncated(self) -> None:
         """Mark the packs that have the wrong size as damaged.
@@ -77,13 +79,13 @@ class Blobs(Catalog):
         A prune looks for damage only in the object listings, which do not include the expected sizes.
         """
         truncated = {each.id for each in self.index.list_packs() if each.stored_bytes not in (None, each.size_bytes)}
-        await run_each(self.store.mark, truncated - self.marks)
+        await run_each_concurrently(self.store.mark, truncated - self.marks)
 
     async def write_pack(self, new: NewPack, run: str) -> None:
         name = await self.store.add(DATA, new.data)
         self.added_bytes += len(new.data)
         if new.blobs[0].type == "tree":
-            await self.store.remember(name, new.data)
+            await self.store.write_to_cache(name, new.data)
         (await self.write_index(PackList(name, new.blobs), run)).stored_bytes = len(new.data)
 
     async def write_index(self, listed: PackList, run: str) -> Pack:
@@ -93,7 +95,7 @@ class Blobs(Catalog):
         """
         sealed = await run_blocking(self.store.key.seal_json, IndexFile([listed], run))
         name = await self.store.add(INDEX, sealed)
-        await self.store.remember(name, sealed)
+        await self.store.write_to_cache(name, sealed)
         pack = await run_blocking(self.index.add, listed, run)
         self.index_files[name] = [pack]
         pack.index_files += (name,)
@@ -161,7 +163,7 @@ class Blobs(Catalog):
             for place in group:
                 sealed = memoryview(data)[place.offset - group[0].offset :][: place.length]
                 try:
-                    pieces = expand(self.store.key.open(sealed), place.size, decompressor)
+                    pieces = decompress_blob(self.store.key.open(sealed), place.size, decompressor)
                     plain = b"" if is_sealed else b"".join(pieces)
                     check_id(place.blob_id, pieces if is_sealed else [plain])
                     found[place.key] = place, bytes(sealed) if is_sealed else plain
@@ -189,7 +191,7 @@ class Blobs(Catalog):
             )
 
         while places:
-            await run_each(read_group, _group_ranges(places))
+            await run_each_concurrently(read_group, _group_ranges(places))
             if places := [each for each in places if each.key not in found]:
                 places = await run_blocking(find_other_copies)
         return found
@@ -199,23 +201,23 @@ class Blobs(Catalog):
 
         The iterator itself raises Corrupt only for a tree that was already invalid when it was written.
         """
-        if (kept := self.index.recall_tree(tree_id)) is not None:
-            return decode_tree(_expand_tree(*kept))
-        key, tried = make_key("tree", tree_id), set[Pack]()
+        if (kept := self.index.get_cached_tree(tree_id)) is not None:
+            return decode_tree(_decompress_tree(*kept))
+        key, tried = make_blob_key("tree", tree_id), set[Pack]()
         while place := next((each for each in self.locate(key) if each.exists and each.pack not in tried), None):
             tried.add(place.pack)
-            if place.pack in self._spooled or trio.from_thread.run(self._spool_pack, place.pack):
+            if place.pack in self._spooled or trio.from_thread.run(self._download_tree_pack, place.pack):
                 sealed = self.index.read_spooled(self._spooled[place.pack] + place.offset, place.length)
                 try:
                     packed = self.store.key.open(sealed)
-                    check_id(tree_id, _expand_tree(packed, place.size))
+                    check_id(tree_id, _decompress_tree(packed, place.size))
                 except Corrupt:
                     trio.from_thread.run(self.record_damage, DATA, place.pack.id)
                 else:
-                    return decode_tree(_expand_tree(packed, place.size))
+                    return decode_tree(_decompress_tree(packed, place.size))
         raise Corrupt
 
-    async def _spool_pack(self, pack: Pack) -> bool:
+    async def _download_tree_pack(self, pack: Pack) -> bool:
         """Download a whole pack of trees to the local spool file, and return whether the pack exists.
 
         One request per directory would take too long.
@@ -235,17 +237,17 @@ class Blobs(Catalog):
         self._spooled[pack] = await run_blocking(self.index.spool, data)
         return True
 
-    def require_tree(self, root: str) -> None:
+    def mark_tree_needed(self, root: str) -> None:
         """Add a tree and everything below it to the set of needed blobs. Raises Corrupt."""
         waiting, keys = [root], list[bytes]()
         while waiting:
             trio.from_thread.check_cancelled()
-            if not self.index.require([make_key("tree", tree_id := waiting.pop())]):
+            if not self.index.require([make_blob_key("tree", tree_id := waiting.pop())]):
                 continue
             for node in self.read_tree(tree_id):
                 if node.subtree is not None:
                     waiting.append(node.subtree)
-                keys += [make_key("data", each) for each in node.content or ()]
+                keys += [make_blob_key("data", each) for each in node.content or ()]
                 if len(keys) >= _REQUIRED_KEYS:
                     self.index.require(keys)
                     keys = []
@@ -286,7 +288,7 @@ class Blobs(Catalog):
 def split_batches(places: Iterable[BlobLocation]) -> Iterator[list[BlobLocation]]:
     """Yield the blob locations in stored order, in batches that fit in memory."""
     batch, size = list[BlobLocation](), 0
-    for place in sorted(places, key=_find_position):
+    for place in sorted(places, key=_get_storage_position):
         batch.append(place)
         if (size := size + place.length) >= BATCH_BYTES:
             yield batch
@@ -295,14 +297,14 @@ def split_batches(places: Iterable[BlobLocation]) -> Iterator[list[BlobLocation]
         yield batch
 
 
-def _find_position(place: BlobLocation) -> tuple[int, int]:
+def _get_storage_position(place: BlobLocation) -> tuple[int, int]:
     return place.pack.number, place.offset
 
 
 def _group_ranges(places: Iterable[BlobLocation]) -> list[list[BlobLocation]]:
     """Group nearby blobs, so that each group can be read with one range request."""
     groups: list[list[BlobLocation]] = []
-    for place in sorted(places, key=_find_position):
+    for place in sorted(places, key=_get_storage_position):
         first, last = (groups[-1][0], groups[-1][-1]) if groups else (None, None)
         is_near = last is not None and last.pack is place.pack and place.offset - last.offset - last.length < _GAP_BYTES
         if first is not None and is_near and place.offset - first.offset < BATCH_BYTES:
@@ -312,12 +314,12 @@ def _group_ranges(places: Iterable[BlobLocation]) -> list[list[BlobLocation]]:
     return groups
 
 
-def _expand_tree(packed: bytes, size: int) -> Iterable[bytes]:
+def _decompress_tree(packed: bytes, size: int) -> Iterable[bytes]:
     """Decompress a tree, eagerly if it is small.
 
     Otherwise every open level of a deep tree would keep a decompressor alive.
     """
-    pieces = expand(packed, size, zstandard.ZstdDecompressor())
+    pieces = decompress_blob(packed, size, zstandard.ZstdDecompressor())
     return list(pieces) if size < _SMALL_TREE_BYTES else pieces
 
 

@@ -12,10 +12,10 @@ from runtime.backups.repository.restic.packs import (
     IndexFile,
     PackList,
     check_id,
+    compute_pack_size,
     decode_header,
-    measure_pack,
 )
-from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, ResticStore, run_each
+from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, ResticStore, run_each_concurrently
 from runtime.volumes.backups.store import ObjectMissing
 
 _MAX_HEADER_BYTES = 32 << 20
@@ -67,21 +67,23 @@ class Catalog(ABC):
         sizes = await self.store.list_sizes(DATA)
         if not self.index.packs:
             unmarked = {name: size for name, size in index_sizes.items() if name not in marks}
-            self.index_files = await run_blocking(self.index.load_saved, unmarked)
+            self.index_files = await run_blocking(self.index.load_cached_packs, unmarked)
         files = {name: [] if name in marks else self.index_files.get(name, []) for name in index_sizes}
 
         async def load_index(name: str) -> None:
             try:
                 sealed = await self.store.read_cached(INDEX, name, index_sizes[name])
-                files[name] = await run_blocking(self._add_index, name, sealed)
+                files[name] = await run_blocking(self._add_index_file, name, sealed)
             except ObjectMissing:
                 del files[name]
             except Corrupt:
                 await self.record_damage(INDEX, name)
 
-        await run_each(load_index, [name for name in files if name not in self.index_files and name not in marks])
+        await run_each_concurrently(
+            load_index, [name for name in files if name not in self.index_files and name not in marks]
+        )
         unknown = [name for name in sizes if name not in self.index.packs and name not in self._unreadable]
-        await run_each(lambda name: self._load_header(name, sizes[name]), unknown)
+        await run_each_concurrently(lambda name: self._index_pack_from_header(name, sizes[name]), unknown)
         self.marks, self.pack_sizes, self.index_files = marks, sizes, files
         self._index_sizes = index_sizes
         listed: dict[Pack, tuple[str, ...]] = {}
@@ -92,7 +94,7 @@ class Catalog(ABC):
             pack.stored_bytes, pack.index_files = sizes.get(pack.id), listed.get(pack, ())
             pack.is_marked = pack.id in marks or pack.id in self.damaged
 
-    def _add_index(self, name: str, sealed: bytes) -> list[Pack]:
+    def _add_index_file(self, name: str, sealed: bytes) -> list[Pack]:
         check_id(name, [sealed])
         file = self.store.key.open_json(sealed, IndexFile)
         return [self.index.add(each, file.run) for each in file.complete or file.packs]
@@ -106,11 +108,11 @@ class Catalog(ABC):
         blobs = await run_blocking(
             decode_header, self.store.key, await self.store.read(DATA, name, end - length, length)
         )
-        if measure_pack(blobs) != size:
+        if compute_pack_size(blobs) != size:
             raise Corrupt
         return PackList(name, blobs)
 
-    async def _load_header(self, name: str, size: int) -> None:
+    async def _index_pack_from_header(self, name: str, size: int) -> None:
         """Add a pack to the index from its header, because its index file is damaged or was never written."""
         try:
             await run_blocking(self.index.add, await self.read_header(name, size), "")

@@ -55,7 +55,7 @@ def derive_passkey(passphrase: bytes) -> Passkey:
         raise sealing.KeyUnavailable(str(error)) from error
 
 
-class _Counter(threading.local):
+class _AesCounterMode(threading.local):
     """AES in counter mode.
 
     Each thread reuses one cipher context, because creating a context takes longer than encrypting a small blob.
@@ -78,16 +78,16 @@ class Key:
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
-        self._cipher, self._mac_cipher = _Counter(secret[:32]), _Counter(secret[32:48])
+        self._cipher, self._mac_cipher = _AesCounterMode(secret[:32]), _AesCounterMode(secret[32:48])
 
-    def _find_mac_key(self, nonce: bytes) -> bytes:
+    def _derive_mac_key(self, nonce: bytes) -> bytes:
         # The first block of the counter mode's key stream is the encrypted nonce.
         return self._secret[48:] + self._mac_cipher.apply(nonce, bytes(_NONCE_BYTES))
 
     def seal(self, plain: bytes | memoryview, nonce: bytes = b"") -> bytes:
         nonce = nonce or os.urandom(_NONCE_BYTES)
         encrypted = self._cipher.apply(nonce, plain)
-        return b"".join((nonce, encrypted, Poly1305.generate_tag(self._find_mac_key(nonce), encrypted)))
+        return b"".join((nonce, encrypted, Poly1305.generate_tag(self._derive_mac_key(nonce), encrypted)))
 
     def open(self, sealed: bytes | memoryview) -> bytes:
         """Authenticate and decrypt. Raises Corrupt."""
@@ -95,7 +95,7 @@ class Key:
             raise Corrupt
         nonce, encrypted = bytes(sealed[:_NONCE_BYTES]), memoryview(sealed)[_NONCE_BYTES:-_NONCE_BYTES]
         try:
-            Poly1305.verify_tag(self._find_mac_key(nonce), encrypted, bytes(sealed[-_NONCE_BYTES:]))
+            Poly1305.verify_tag(self._derive_mac_key(nonce), encrypted, bytes(sealed[-_NONCE_BYTES:]))
         except InvalidSignature:
             raise Corrupt from None
         return self._cipher.apply(nonce, encrypted)
@@ -115,7 +115,7 @@ class Key:
         except (zstandard.ZstdError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise Corrupt from error
 
-    def seal_repeatably(self, value: object) -> bytes:
+    def seal_deterministically(self, value: object) -> bytes:
         """Encrypt JSON deterministically.
 
         It is not compressed, so the result does not depend on a library's version.
@@ -132,11 +132,11 @@ class Key:
 
     def encode_config(self) -> bytes:
         repository_id = hashlib.blake2b(key=self._secret, digest_size=32, person=b"hivemind-id").hexdigest()
-        return self.seal_repeatably({"version": 2, "id": repository_id, "chunker_polynomial": _POLYNOMIAL})
+        return self.seal_deterministically({"version": 2, "id": repository_id, "chunker_polynomial": _POLYNOMIAL})
 
     def encode_key_file(self, passkey: Passkey) -> bytes:
         """Return the restic key file that unlocks this key with the passphrase."""
         master = {"mac": {"k": self._secret[32:48], "r": self._secret[48:]}, "encrypt": self._secret[:32]}
         origin = {"created": "1970-01-01T00:00:00Z", "username": "hivemind", "hostname": "hivemind"}
         derivation = {"kdf": "scrypt", "N": passkey.cost, "r": 8, "p": 1, "salt": passkey.salt}
-        return msgspec.json.encode(origin | derivation | {"data": Key(passkey.secret).seal_repeatably(master)})
+        return msgspec.json.encode(origin | derivation | {"data": Key(passkey.secret).seal_deterministically(master)})

@@ -2,7 +2,7 @@
 
 A repository may have millions of blobs, so the index is kept in SQLite rather than in memory. The rows are in two
 tables: `saved.blobs` in the read-only file from `index_cache`, and `main.blobs` in a temporary database for the packs
-that this file lacks. Saved rows count only if `load_saved` has found their index file in the listing.
+that this file lacks. Saved rows count only if `load_cached_packs` has found their index file in the listing.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import trio
 
 from runtime.backups.repository.restic import index_cache
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES
-from runtime.backups.repository.restic.packs import PackList, join_data_keys, make_key, measure_pack
+from runtime.backups.repository.restic.packs import PackList, compute_pack_size, join_data_keys, make_blob_key
 from runtime.volumes.backups.store import StoreError
 
 T = TypeVar("T")
@@ -102,13 +102,13 @@ class Pack:
     index_files: tuple[str, ...] = ()
 
     @property
-    def is_sound(self) -> bool:
+    def is_intact_and_unmarked(self) -> bool:
         return self.stored_bytes == self.size_bytes and not self.is_marked
 
     @property
     def is_usable(self) -> bool:
         """Whether a backup may rely on the pack: it is intact, unmarked, and listed in an index file for restic."""
-        return self.is_sound and bool(self.index_files)
+        return self.is_intact_and_unmarked and bool(self.index_files)
 
 
 class BlobLocation(NamedTuple):
@@ -150,14 +150,14 @@ class BlobUsage:
 
     def add(self, pack: Pack, length: int, size: int) -> None:
         self.stored_bytes += length
-        self.weights[pack] += _weigh(pack.is_tree, length, size)
+        self.weights[pack] += _compute_pruning_weight(pack.is_tree, length, size)
 
     @property
     def is_safe(self) -> bool:
         return not self.endangered and not self.unknown
 
 
-def _rank(place: BlobLocation) -> tuple[bool, bool, str, str]:
+def _rank_blob_copy(place: BlobLocation) -> tuple[bool, bool, str, str]:
     """Return a sort key that puts the best copy first. It is deterministic, so concurrent prunes agree."""
     return not place.pack.is_usable, not place.exists, place.pack.run, place.pack.id
 
@@ -199,7 +199,7 @@ class Index:
         query = "SELECT ifnull(max(number), 0) + 1, ifnull(sum(blob_count + ?), 0) FROM saved.packs"
         ((self._next_number, self._saved_cost),) = database.execute(query, (_FILE_COST,))
 
-    def load_saved(self, sizes: Mapping[str, int]) -> dict[str, list[Pack]]:
+    def load_cached_packs(self, sizes: Mapping[str, int]) -> dict[str, list[Pack]]:
         """Add the packs of the saved index files whose sizes match `sizes`, and return them by file."""
         files: dict[str, list[Pack]] = {}
         with self._lock:
@@ -253,11 +253,15 @@ class Index:
                 return known
             run = sys.intern(run)
             blobs, is_tree = listed.blobs, any(each.type == "tree" for each in listed.blobs)
-            weight = sum(_weigh(is_tree, each.length, each.uncompressed_length) for each in blobs)
-            pack = Pack(sys.intern(listed.id), self._next_number, is_tree, measure_pack(blobs), weight, run, len(blobs))
+            weight = sum(_compute_pruning_weight(is_tree, each.length, each.uncompressed_length) for each in blobs)
+            pack = Pack(
+                sys.intern(listed.id), self._next_number, is_tree, compute_pack_size(blobs), weight, run, len(blobs)
+            )
             self._numbered[pack.number] = pack
             self._next_number += 1
-            rows = [(make_key(b.type, b.id), pack.number, b.offset, b.length, b.uncompressed_length) for b in blobs]
+            rows = [
+                (make_blob_key(b.type, b.id), pack.number, b.offset, b.length, b.uncompressed_length) for b in blobs
+            ]
             self._database.executemany("INSERT OR IGNORE INTO main.blobs VALUES (?, ?, ?, ?, ?)", rows)
             self.packs[pack.id] = pack
             return pack
@@ -271,7 +275,7 @@ class Index:
         with self._lock:
             rows = self._database.execute(query, {"key": key}).fetchall()
         places = [BlobLocation(key, pack, *row[2:]) for row in rows if (pack := self._numbered.get(row[1]))]
-        return places if len(places) <= 1 else sorted(places, key=_rank)
+        return places if len(places) <= 1 else sorted(places, key=_rank_blob_copy)
 
     def locate_usable(self, blob_ids: Sequence[str]) -> dict[str, BlobLocation]:
         """Return the location in a usable pack of each of these data blobs that has one."""
@@ -280,7 +284,7 @@ class Index:
         with self._lock:
             ((rows,),) = self._database.execute(query, {"keys": keys})
         return {
-            blob_ids[n]: BlobLocation(make_key("data", blob_ids[n]), pack, offset, length, size)
+            blob_ids[n]: BlobLocation(make_blob_key("data", blob_ids[n]), pack, offset, length, size)
             for n, number, offset, length, size in msgspec.json.decode(f"[{rows or ''}]")
             if (pack := self._numbered.get(number)) and pack.is_usable
         }
@@ -338,7 +342,7 @@ class Index:
             self._spool.seek(offset)
             return self._spool.read(length)
 
-    def keep_tree(self, tree_id: str, packed: bytes, size: int) -> None:
+    def cache_tree(self, tree_id: str, packed: bytes, size: int) -> None:
         """Cache a compressed tree that this backup wrote, so that the next pass needs no network."""
         if self._find_tree(tree_id) is None:
             row = tree_id, self.spool(packed), len(packed), size
@@ -350,22 +354,22 @@ class Index:
             rows = self._database.execute("SELECT offset, length, size FROM trees WHERE id = ?", (tree_id,)).fetchall()
         return rows[0] if rows else None
 
-    def recall_tree(self, tree_id: str) -> tuple[bytes, int] | None:
+    def get_cached_tree(self, tree_id: str) -> tuple[bytes, int] | None:
         row = self._find_tree(tree_id)
         return None if row is None else (self.read_spooled(*row[:2]), row[2])
 
-    def keep_digest(self, digest: bytes, blob_id: str) -> None:
+    def cache_digest(self, digest: bytes, blob_id: str) -> None:
         """Remember a stored blob under a digest that is faster to compute than its id."""
         with self._lock:
             self._database.execute("INSERT OR IGNORE INTO seen VALUES (?, ?)", (digest, blob_id))
 
-    def recall_digest(self, digest: bytes) -> str | None:
+    def find_blob_by_digest(self, digest: bytes) -> str | None:
         with self._lock:
             rows = self._database.execute("SELECT id FROM seen WHERE digest = ?", (digest,)).fetchall()
         return rows[0][0] if rows else None
 
 
-def _weigh(is_tree: bool, length: int, size: int) -> int:
+def _compute_pruning_weight(is_tree: bool, length: int, size: int) -> int:
     """Return a blob's weight for pruning decisions: its stored length, or for a tree its uncompressed size.
 
     Trees contain times and inodes, so how well they compress is random, and must not affect what a prune does.

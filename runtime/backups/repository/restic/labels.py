@@ -44,7 +44,7 @@ def describe_snapshot(
     }
 
 
-def list_candidates(point: RecoveryPoint) -> Iterator[tuple[StoredData, dict[str, object]]]:
+def list_candidate_documents(point: RecoveryPoint) -> Iterator[tuple[StoredData, dict[str, object]]]:
     """Yield every document that any Hivemind version may have written for each of a point's snapshots.
 
     The manifest has the snapshot's checksum, which identifies the right document.

@@ -9,16 +9,16 @@ import trio
 from runtime.backups.repository.restic.blobs import Blobs, split_batches
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import run_blocking
-from runtime.backups.repository.restic.packs import make_key
+from runtime.backups.repository.restic.packs import make_blob_key
 from runtime.backups.repository.restic.store import DATA
 
 
-async def map_losses(blobs: Blobs, roots: Collection[str]) -> dict[str, frozenset[str]]:
+async def map_lost_packs_by_tree(blobs: Blobs, roots: Collection[str]) -> dict[str, frozenset[str]]:
     """Return the locations of the missing or damaged packs that each root tree needs. Raises StoreError."""
     are_trees_intact = True
     for root in roots:
         try:
-            await run_blocking(blobs.require_tree, root)
+            await run_blocking(blobs.mark_tree_needed, root)
         except Corrupt:
             are_trees_intact = False
     survey = await run_blocking(blobs.index.survey)
@@ -26,7 +26,9 @@ async def map_losses(blobs: Blobs, roots: Collection[str]) -> dict[str, frozense
         return {}
     # A pack that is marked as damaged may be mostly intact, or readable again.
     readable = set[bytes]()
-    for batch in split_batches(each for each in survey.endangered if each.exists and not each.pack.is_sound):
+    for batch in split_batches(
+        each for each in survey.endangered if each.exists and not each.pack.is_intact_and_unmarked
+    ):
         readable.update(await blobs.read(batch, is_sealed=True))
     return await run_blocking(_attribute_losses, blobs, roots, readable)
 
@@ -47,11 +49,11 @@ def _attribute_losses(blobs: Blobs, roots: Collection[str], readable: set[bytes]
         try:
             for node in blobs.read_tree(tree):
                 children += [node.subtree] if node.subtree else []
-                for key in (make_key("data", each) for each in node.content or ()):
-                    if key not in readable and not any(each.pack.is_sound for each in blobs.locate(key)):
+                for key in (make_blob_key("data", each) for each in node.content or ()):
+                    if key not in readable and not any(each.pack.is_intact_and_unmarked for each in blobs.locate(key)):
                         lost |= name_packs(key)
         except Corrupt:
-            lost |= name_packs(make_key("tree", tree))
+            lost |= name_packs(make_blob_key("tree", tree))
         return lost, children
 
     done, opened, waiting = dict[str, frozenset[str]](), dict[str, tuple[set[str], list[str]]](), list(roots)

@@ -62,7 +62,7 @@ class NewPack(Struct, frozen=True):
     blobs: list[Blob]
 
 
-def make_key(kind: Kind, blob_id: str) -> bytes:
+def make_blob_key(kind: Kind, blob_id: str) -> bytes:
     """Return a blob's index key: its id plus its kind, since a tree and a data blob can have the same bytes."""
     return bytes.fromhex(blob_id) + (b"t" if kind == "tree" else b"d")
 
@@ -73,11 +73,11 @@ def join_data_keys(blob_ids: Sequence[str]) -> bytes:
 
 
 @lru_cache(maxsize=1024)
-def identify_zeros(size: int) -> str:
+def compute_zero_blob_id(size: int) -> str:
     return compute_id(bytes(size))
 
 
-def measure_pack(blobs: Iterable[Blob]) -> int:
+def compute_pack_size(blobs: Iterable[Blob]) -> int:
     entries = (each.length + (_PACKED if each.uncompressed_length else _PLAIN).size for each in blobs)
     return sum(entries) + OVERHEAD_BYTES + LENGTH_BYTES
 
@@ -102,7 +102,7 @@ def decode_header(key: Key, sealed: bytes) -> list[Blob]:
     return blobs
 
 
-def expand(packed: bytes, size: int, decompressor: zstandard.ZstdDecompressor) -> Iterable[bytes]:
+def decompress_blob(packed: bytes, size: int, decompressor: zstandard.ZstdDecompressor) -> Iterable[bytes]:
     """Yield the decompressed chunks of a decrypted blob whose `uncompressed_length` is `size`. Raises Corrupt."""
     if not size:
         yield packed

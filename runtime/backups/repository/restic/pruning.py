@@ -14,9 +14,9 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import BlobUsage, Pack, run_blocking
-from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackList, make_key
-from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each
-from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackList, make_blob_key
+from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each_concurrently
+from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 
 MAX_SMALL_PACKS = 20
@@ -53,14 +53,14 @@ class Pruner:
     def pack_sizes(self) -> dict[str, int]:
         return self._blobs.pack_sizes
 
-    async def check_whole(self, point: RecoveryPoint) -> None:
+    async def check_point_complete(self, point: RecoveryPoint) -> None:
         """Raise RepositoryDamaged if the listings and marks show that a recovery point is missing data.
 
         The point's manifest must have existed when the blobs were opened. If this returns, no prune will delete the
         point's data.
         """
-        await self._adopt()
-        await self._require(_list_trees([point]))
+        await self._write_missing_index_files()
+        await self._mark_trees_needed(_map_root_trees([point]))
         if self.blocker:
             raise RepositoryDamaged(self.blocker)
         if not (survey := await self._blobs.secure("")).is_safe:
@@ -84,11 +84,11 @@ class Pruner:
         """
         self._kept, self._is_held = kept, is_held
         await self._store.clear()
-        await self._require_all()
-        await self._adopt()
+        await self._mark_all_needed()
+        await self._write_missing_index_files()
         survey = await run_blocking(self._blobs.index.survey)
         self.is_whole = survey.is_safe and not self.blocker
-        packs = [each for each in self._blobs.index.list_packs() if each.is_sound and not self.blocker]
+        packs = [each for each in self._blobs.index.list_packs() if each.is_intact_and_unmarked and not self.blocker]
         packs = [each for each in packs if is_released(each.run) and not is_held(each.run)]
         spared = {each for each in packs if each.run and is_resumable(each.run)}
         # The leftovers of failed backups may be the reason that the target is full.
@@ -97,10 +97,10 @@ class Pruner:
             spared = set()
         packs = [each for each in packs if each not in spared]
         await self._remove([each for each in packs if not survey.weights[each]])
-        wasteful = _choose_repacked([each for each in packs if survey.weights[each]], survey)
+        wasteful = _choose_packs_to_repack([each for each in packs if survey.weights[each]], survey)
         for start in range(0, len(wasteful), _REPACK_BATCH_SIZE):
             await self._repack(wasteful[start : start + _REPACK_BATCH_SIZE])
-        with tolerate_refusal(str(self._store)):
+        with ignore_rejected_write(str(self._store)):
             await self._hide_damaged_copies()
 
     async def repair_index(self) -> None:
@@ -111,9 +111,9 @@ class Pruner:
         await self._store.remove_many(INDEX, sorted(self._blobs.index_files.keys() & self._blobs.marks))
         await self._hide_damaged_copies()
 
-    async def _adopt(self) -> None:
+    async def _write_missing_index_files(self) -> None:
         # The prune must continue even on a full target. A pack without an index file never counts as a copy.
-        with tolerate_refusal(str(self._store)):
+        with ignore_rejected_write(str(self._store)):
             await self._blobs.adopt(self._run)
 
     async def _hide_damaged_copies(self) -> None:
@@ -123,13 +123,13 @@ class Pruner:
         every copy of a tree, but first retries a missing or truncated pack, once for each directory.
         """
         blobs, store = self._blobs, self._store
-        unsound = (each for each in blobs.index.list_packs() if not each.is_sound)
+        unsound = (each for each in blobs.index.list_packs() if not each.is_intact_and_unmarked)
         damaged = {each.id: each for each in unsound if not each.is_tree or each.stored_bytes != each.size_bytes}
 
         def narrow(listed: PackList) -> PackList:
             if listed.id not in damaged:
                 return listed
-            copies = ((each, blobs.index.locate(make_key(each.type, each.id))) for each in listed.blobs)
+            copies = ((each, blobs.index.locate(make_blob_key(each.type, each.id))) for each in listed.blobs)
             return PackList(listed.id, [each for each, places in copies if not any(p.pack.is_usable for p in places)])
 
         async def rewrite(name: str) -> None:
@@ -144,38 +144,40 @@ class Pruner:
             narrowed = [left for listed in complete if (left := await run_blocking(narrow, listed)).blobs]
             if narrowed != file.packs:
                 # If a missing pack reappears, backups must not rely on blobs that restic cannot find.
-                await run_each(store.mark, {each.id for each in complete if each.id in damaged} - blobs.marks)
+                await run_each_concurrently(
+                    store.mark, {each.id for each in complete if each.id in damaged} - blobs.marks
+                )
                 await store.add(INDEX, await run_blocking(store.key.seal_json, IndexFile(narrowed, file.run, complete)))
                 await store.remove_many(INDEX, [name])
 
         if names := {name for each in damaged.values() for name in each.index_files}:
             sizes = await store.list_sizes(INDEX)
-            await run_each(rewrite, sorted(names & sizes.keys()), 2)
+            await run_each_concurrently(rewrite, sorted(names & sizes.keys()), 2)
 
-    async def _require_all(self) -> None:
+    async def _mark_all_needed(self) -> None:
         """Refresh the index, and mark everything that the current snapshots and manifests refer to as needed."""
         names = await self._store.list_sizes(SNAPSHOTS)
         points = [*self._kept, *await self._list_points()]
-        trees, known = _list_trees(points), _list_snapshots(points)
+        trees, known = _map_root_trees(points), _list_snapshots(points)
 
         async def add(name: str) -> None:
             if (snapshot := await self._store.read_snapshot(name)) is not None:
                 trees[snapshot.tree] = f"restic snapshot {name[:8]}"
             elif name in await self._store.list_sizes(SNAPSHOTS):
-                self._block(f"restic snapshot {name[:8]} cannot be read")
+                self._block_deletion(f"restic snapshot {name[:8]} cannot be read")
 
-        await run_each(add, [name for name in names if name not in known])
+        await run_each_concurrently(add, [name for name in names if name not in known])
         await self._blobs.refresh()
-        await self._require(trees)
+        await self._mark_trees_needed(trees)
 
-    async def _require(self, trees: dict[str, str]) -> None:
+    async def _mark_trees_needed(self, trees: dict[str, str]) -> None:
         for tree, owner in trees.items():
             try:
-                await run_blocking(self._blobs.require_tree, tree)
+                await run_blocking(self._blobs.mark_tree_needed, tree)
             except Corrupt:
-                self._block(f"a directory in {owner} is damaged")
+                self._block_deletion(f"a directory in {owner} is damaged")
 
-    def _block(self, damage: str) -> None:
+    def _block_deletion(self, damage: str) -> None:
         self.blocker = f"{damage}; no data in {self._store} is deleted until it is readable, or its point is deleted"
 
     async def _repack(self, packs: Collection[Pack]) -> None:
@@ -196,9 +198,9 @@ class Pruner:
         marked = blobs.marks | new
         if not marked and not any(each.index_files and each.stored_bytes is None for each in packs):
             return
-        await run_each(self._store.mark, sorted(new))
+        await run_each_concurrently(self._store.mark, sorted(new))
         # Only a listing taken after a pack was marked can show that the pack may be deleted.
-        await self._require_all()
+        await self._mark_all_needed()
         # Delete unused packs first, since the copies need free space.
         await self._delete(marked, survey := await run_blocking(blobs.index.survey))
         if survey.endangered:
@@ -230,7 +232,7 @@ class Pruner:
         await blobs.refresh()
 
 
-def _list_trees(points: Iterable[RecoveryPoint]) -> dict[str, str]:
+def _map_root_trees(points: Iterable[RecoveryPoint]) -> dict[str, str]:
     return {each.tree: f"recovery point {point.id}" for point in points for each in point.snapshots.values()}
 
 
@@ -238,7 +240,7 @@ def _list_snapshots(points: Iterable[RecoveryPoint]) -> set[str]:
     return {name for point in points for name in point.snapshots}
 
 
-def _choose_repacked(packs: Sequence[Pack], survey: BlobUsage) -> list[Pack]:
+def _choose_packs_to_repack(packs: Sequence[Pack], survey: BlobUsage) -> list[Pack]:
     chosen = [each for each in packs if 2 * survey.weights[each] < each.weight]
     for is_tree in (False, True):
         small = [each for each in packs if each.is_tree == is_tree and each.size_bytes < _SMALL_BYTES]

@@ -20,14 +20,14 @@ from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.restic.blobs import BATCH_BYTES, Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import BlobLocation, Pack, run_blocking
-from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, identify_zeros, make_key
-from runtime.backups.repository.restic.store import DATA, run_each
-from runtime.backups.repository.restic.trees import FORMATS, Node, split_nodes, unquote_name
+from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, compute_zero_blob_id, make_blob_key
+from runtime.backups.repository.restic.store import DATA, run_each_concurrently
+from runtime.backups.repository.restic.trees import FORMATS, Node, batch_nodes, unquote_name
 from runtime.volumes.archives import tar_writer
 from runtime.volumes.archives.archive import CHUNK_BYTES
 from runtime.volumes.archives.file_headers import encode_file_headers
 from runtime.volumes.backups.store import ObjectMissing, StoreError
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 _PACKS_AT_ONCE = 2
 _BATCHES_AHEAD = 2
@@ -74,7 +74,7 @@ def walk_tree(blobs: Blobs, root: str, only: str | None = None) -> Iterator[tupl
     try:
         top = next(blobs.read_tree(root), None)
     except Corrupt:
-        raise _report_loss(blobs) from None
+        raise _make_unreadable_root_error(blobs) from None
     if top is None:
         raise RepositoryDamaged(f"{invalid}: it is empty")
     folders: list[tuple[str, Node, Iterator[Node]]] = []
@@ -90,7 +90,7 @@ def walk_tree(blobs: Blobs, root: str, only: str | None = None) -> Iterator[tupl
                 with suppress(Corrupt):
                     below = blobs.read_tree(node.subtree) if node.subtree else None
                 if below is None and not folders:
-                    raise _report_loss(blobs)
+                    raise _make_unreadable_root_error(blobs)
                 folders.append((path, node, below or iter(())))
                 names.append(b"")
             yield path, node, node.type == "dir" and below is None
@@ -109,11 +109,13 @@ def walk_tree(blobs: Blobs, root: str, only: str | None = None) -> Iterator[tupl
         path, names[-1] = f"{folders[-1][0]}/{name.decode('utf-8', 'surrogateescape')}", name
 
 
-def _report_loss(blobs: Blobs) -> RepositoryDamaged:
-    return RepositoryDamaged(f"the list of the volume's files cannot be read: {_list_causes(blobs)}; use another point")
+def _make_unreadable_root_error(blobs: Blobs) -> RepositoryDamaged:
+    return RepositoryDamaged(
+        f"the list of the volume's files cannot be read: {_describe_damage_causes(blobs)}; use another point"
+    )
 
 
-def _list_causes(blobs: Blobs) -> str:
+def _describe_damage_causes(blobs: Blobs) -> str:
     wrong = [each for each in blobs.index.list_packs() if each.stored_bytes != each.size_bytes and each.index_files]
     wrong = [each for each in wrong if each.id not in blobs.damaged]
     causes = [
@@ -130,11 +132,11 @@ def _list_chunks(blobs: Blobs, node: Node, located: Mapping[str, BlobLocation]) 
     """Return the chunks of a file. Blobs that are not in `located` are looked up individually."""
     chunks, at = list[Chunk](), 0
     for blob_id in node.content or ():
-        place = located.get(blob_id) or next(iter(blobs.locate(make_key("data", blob_id))), None)
+        place = located.get(blob_id) or next(iter(blobs.locate(make_blob_key("data", blob_id))), None)
         if place is None or not 0 < (size := place.plain_bytes) <= min(MAX_DATA_BYTES, node.size - at):
             # Without its size, the offsets of all further blobs are unknown.
             break
-        if place.length < 64 + (size >> 14) and blob_id == identify_zeros(size):
+        if place.length < 64 + (size >> 14) and blob_id == compute_zero_blob_id(size):
             chunks.append(Chunk(at, size, is_hole=True))
         else:
             chunks.append(Chunk(at, size, place if place.exists else None))
@@ -155,11 +157,11 @@ def measure_file(blobs: Blobs, node: Node) -> int:
 
 def measure_tree(blobs: Blobs, data: StoredData) -> int:
     """Return how many bytes restoring a snapshot writes. Manifests of version 0.7.0 may understate sparse files."""
-    nodes = _walk_links(blobs, data.tree, None)
+    nodes = _walk_with_hard_links(blobs, data.tree, None)
     return sum(measure_file(blobs, node) for _, node, first, _ in nodes if node.type == "file" and not first)
 
 
-def _walk_links(blobs: Blobs, root: str, only: str | None) -> Iterator[tuple[str, Node, str, bool]]:
+def _walk_with_hard_links(blobs: Blobs, root: str, only: str | None) -> Iterator[tuple[str, Node, str, bool]]:
     """Walk a snapshot and detect hard links, yielding the fields of each `Entry` except its chunks."""
     firsts: dict[tuple[str, int, int], str] = {}
     for path, node, is_lost in walk_tree(blobs, root, only):
@@ -170,14 +172,14 @@ def _walk_links(blobs: Blobs, root: str, only: str | None) -> Iterator[tuple[str
 
 
 def list_entries(blobs: Blobs, data: StoredData, only: str | None = None) -> Iterator[Entry]:
-    for batch in split_nodes(_walk_links(blobs, data.tree, only), itemgetter(1)):
+    for batch in batch_nodes(_walk_with_hard_links(blobs, data.tree, only), itemgetter(1)):
         located = _locate_contents(blobs, (each[1] for each in batch))
         for path, node, first, is_lost in batch:
             chunks = _list_chunks(blobs, node, located) if node.type == "file" and not first else []
             yield Entry(path, node, chunks, first, is_lost)
 
 
-class _Damage:
+class _DamagedFileCollector:
     """Collects the paths of the files that cannot be read."""
 
     def __init__(self, paths: list[str]) -> None:
@@ -199,21 +201,21 @@ class _Damage:
 
 def check_presence(blobs: Blobs, data: StoredData) -> None:
     """Raise FilesDamaged unless all of a snapshot's data appears in the repository's listings."""
-    damage = _Damage([])
+    damage = _DamagedFileCollector([])
     for entry in list_entries(blobs, data):
         damage.check(entry, is_read=True)
         for chunk in entry.chunks:
             damage.check(chunk, is_read=chunk.place is not None)
     if damage.is_found:
-        raise FilesDamaged(damage.paths, _list_causes(blobs))
+        raise FilesDamaged(damage.paths, _describe_damage_causes(blobs))
 
 
-async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None:
-    """Raise RepositoryDamaged for damage that `read_items` can tolerate, but restic itself cannot."""
+async def check_restic_compatibility(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None:
+    """Raise RepositoryDamaged for damage that `stream_entries_with_data` can tolerate, but restic itself cannot."""
     await blobs.store.check_files(snapshots)
     for data in snapshots.values():
         with suppress(Corrupt):
-            await run_blocking(blobs.require_tree, data.tree)
+            await run_blocking(blobs.mark_tree_needed, data.tree)
 
     async def check_header(pack: Pack) -> None:
         try:
@@ -221,27 +223,27 @@ async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None
         except (Corrupt, ObjectMissing):
             await blobs.record_damage(DATA, pack.id)
 
-    await run_each(check_header, (await run_blocking(blobs.index.survey)).weights)
+    await run_each_concurrently(check_header, (await run_blocking(blobs.index.survey)).weights)
     if blobs.damaged:
-        raise RepositoryDamaged(f"all files can be read, but {_list_causes(blobs)}")
+        raise RepositoryDamaged(f"all files can be read, but {_describe_damage_causes(blobs)}")
 
 
 async def list_packs(blobs: Blobs, snapshots: Iterable[StoredData]) -> dict[str, int]:
     """Return the size of each pack that the snapshots need. Raises RepositoryDamaged."""
     try:
         for data in snapshots:
-            await run_blocking(blobs.require_tree, data.tree)
+            await run_blocking(blobs.mark_tree_needed, data.tree)
     except Corrupt:
-        raise _report_loss(blobs) from None
+        raise _make_unreadable_root_error(blobs) from None
     return {each.id: each.size_bytes for each in (await run_blocking(blobs.index.survey)).weights}
 
 
 async def verify_packs(blobs: Blobs, names: Collection[str]) -> None:
     """Raise RepositoryDamaged unless these packs match their checksums. A prune may have replaced some."""
     packs = [each for each in blobs.index.list_packs() if each.id in names and each.stored_bytes is not None]
-    await run_each(blobs.verify_pack, packs, _PACKS_AT_ONCE)
+    await run_each_concurrently(blobs.verify_pack, packs, _PACKS_AT_ONCE)
     if blobs.damaged:
-        raise RepositoryDamaged(_list_causes(blobs))
+        raise RepositoryDamaged(_describe_damage_causes(blobs))
 
 
 @dataclass
@@ -265,7 +267,7 @@ def _take_batch(items: Iterator[Entry | Chunk]) -> list[Entry | Chunk]:
 
 
 @asynccontextmanager
-async def read_items(
+async def stream_entries_with_data(
     blobs: Blobs,
     entries: Iterable[Entry],
     progress: Callable[[int], object] | None = None,
@@ -305,7 +307,7 @@ async def read_items(
         return batch
 
     def consume() -> Iterator[Item]:
-        damage = _Damage([] if lost is None else lost)
+        damage = _DamagedFileCollector([] if lost is None else lost)
         while (batch := trio.from_thread.run(wait_for_batch)).items:
             for item in batch.items:
                 found = batch.found.get(item.place.key) if isinstance(item, Chunk) and item.place else None
@@ -315,15 +317,15 @@ async def read_items(
                 if progress is not None and found is not None:
                     progress(len(found[1]))
         if lost is None and damage.is_found:
-            raise FilesDamaged(damage.paths, _list_causes(blobs))
+            raise FilesDamaged(damage.paths, _describe_damage_causes(blobs))
 
-    async with open_plain_nursery() as nursery:
+    async with open_first_error_nursery() as nursery:
         nursery.start_soon(plan)
         yield consume()
         nursery.cancel_scope.cancel()
 
 
-def _fill_in(chunk: Chunk, data: bytes) -> Iterator[bytes]:
+def _yield_data_or_zeros(chunk: Chunk, data: bytes) -> Iterator[bytes]:
     if data:
         yield data
     else:
@@ -334,7 +336,7 @@ def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
     """Yield the content of a dump's snapshot, which is the original output of the dump command."""
     for item, data in items:
         if isinstance(item, Chunk):
-            yield from _fill_in(item, data)
+            yield from _yield_data_or_zeros(item, data)
         elif item.node.type != "file":
             raise RepositoryDamaged("the snapshot of a dump is not a file")
 
@@ -345,7 +347,7 @@ def encode_tar(items: Iterable[Item]) -> Iterator[bytes]:
     for item, data in items:
         if isinstance(item, Chunk):
             if not (item.is_hole and parts):
-                yield from _fill_in(item, data)
+                yield from _yield_data_or_zeros(item, data)
             continue
         parts = _find_sparse_parts(item)
         number += bool(parts)
@@ -368,11 +370,11 @@ def _encode_headers(entry: Entry, parts: tar_writer.DataRegions, number: int) ->
     is_plain = node.type == "file" and not entry.first and not parts and not node.extended_attributes
     if is_plain and (headers := encode_file_headers(entry.path, *numbers, node.size, node.mtime_ns)):
         return headers
-    member = tar_writer.describe_member(entry.path, FORMATS[node.type], numbers, node.mtime_ns, node.attributes)
+    member = tar_writer.build_tarinfo(entry.path, FORMATS[node.type], numbers, node.mtime_ns, node.attributes)
     if entry.first:
         member.type, member.linkname = tarfile.LNKTYPE, entry.first
     elif parts:
-        return tar_writer.encode_sparse(member, parts, node.size, number)
+        return tar_writer.encode_sparse_headers(member, parts, node.size, number)
     elif node.type == "file":
         member.size = node.size
     elif node.type == "symlink":

@@ -16,7 +16,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import compute_id
 from runtime.backups.repository.restic.index import Index, run_blocking
-from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, read_items
+from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, stream_entries_with_data
 from runtime.backups.repository.restic.trees import FORMATS, Node
 from runtime.volumes.archives.attributes import set_attributes
 from runtime.volumes.backups.store import StoreError
@@ -45,10 +45,10 @@ async def restore_snapshot(
     marker = directory / (_MARKER + data.tree)
     writer = _Writer(str(directory), blobs.index, is_resumed=await run_blocking(_begin, marker))
     entries = list_entries(blobs, data)
-    async with read_items(blobs, writer.skip_present(entries, progress), progress, lost) as items:
+    async with stream_entries_with_data(blobs, writer.skip_restored_chunks(entries, progress), progress, lost) as items:
         await run_blocking(writer.write_all, items)
     await run_blocking(marker.unlink)
-    await run_blocking(writer.finish_folders)
+    await run_blocking(writer.apply_directory_metadata)
 
 
 def _begin(marker: Path) -> bool:
@@ -80,7 +80,9 @@ class _Writer:
         They are the same in all directories, which inherit them from the root directory.
         """
 
-    def skip_present(self, entries: Iterable[Entry], progress: Callable[[int], object] | None) -> Iterator[Entry]:
+    def skip_restored_chunks(
+        self, entries: Iterable[Entry], progress: Callable[[int], object] | None
+    ) -> Iterator[Entry]:
         """Filter out the chunks that are already on disk.
 
         Each chunk's hash is checked, since a power cut may have lost any of them.
@@ -90,7 +92,7 @@ class _Writer:
             if self._is_resumed and lacking:
                 # Usually the file does not exist yet. Any other error will recur when the file is written.
                 with suppress(OSError), open(self._root + entry.path[1:], "rb", buffering=0) as file:
-                    lacking = [each for each in entry.chunks if not _is_present(file.fileno(), each, progress)]
+                    lacking = [each for each in entry.chunks if not _is_chunk_on_disk(file.fileno(), each, progress)]
             yield entry if lacking is entry.chunks else entry._replace(chunks=lacking)
 
     def write_all(self, items: Iterable[Item]) -> None:
@@ -158,7 +160,7 @@ class _Writer:
         finally:
             os.close(descriptor)
 
-    def finish_folders(self) -> None:
+    def apply_directory_metadata(self) -> None:
         """Set the directories' metadata. This is done last, since it would affect the files in them."""
         for place in reversed(self._folders):
             trio.from_thread.check_cancelled()
@@ -188,7 +190,7 @@ class _Writer:
         os.utime(file, ns=(node.mtime_ns,) * 2, follow_symlinks=follows)
 
 
-def _is_present(descriptor: int, chunk: Chunk, progress: Callable[[int], object] | None) -> bool:
+def _is_chunk_on_disk(descriptor: int, chunk: Chunk, progress: Callable[[int], object] | None) -> bool:
     trio.from_thread.check_cancelled()
     if chunk.place is None or compute_id(os.pread(descriptor, chunk.size, chunk.at)) != chunk.place.blob_id:
         return False

@@ -26,12 +26,12 @@ from consensus import clock
 from consensus.model.recovery_point import POINT_ID, SNAPSHOT_PREFIX, RecoveryPoint
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, Passkey, compute_id
-from runtime.backups.repository.restic.labels import describe_snapshot, list_candidates
-from runtime.backups.repository.unreadable import read_confirmed
+from runtime.backups.repository.restic.labels import describe_snapshot, list_candidate_documents
+from runtime.backups.repository.unreadable import read_and_confirm_damage
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import ReadFailed, StoreUnavailable, fail_fast, tolerate_refusal
+from runtime.volumes.backups.retries import ReadFailed, StoreUnavailable, fail_fast, ignore_rejected_write
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()
 
@@ -64,7 +64,7 @@ class _Lock(Struct, frozen=True):
     hostname: str = ""
 
 
-async def run_each(
+async def run_each_concurrently(
     function: Callable[[T], Awaitable[object]], items: Collection[T], limit: int = PARALLEL_REQUESTS
 ) -> None:
     waiting = iter(items)
@@ -73,7 +73,7 @@ async def run_each(
         for item in waiting:
             await function(item)
 
-    async with open_plain_nursery() as nursery:
+    async with open_first_error_nursery() as nursery:
         for _ in range(min(limit, len(items))):
             nursery.start_soon(work)
 
@@ -107,7 +107,7 @@ class ResticStore:
         return f"{self._location}/{self._path}"
 
     def describe(self, folder: str, name: str) -> str:
-        return "/".join(filter(None, (str(self), _locate(folder, name), name)))
+        return "/".join(filter(None, (str(self), _get_object_folder(folder, name), name)))
 
     async def list_sizes(self, folder: str) -> dict[str, int]:
         store = self._location.open(self._path, folder)
@@ -121,9 +121,9 @@ class ResticStore:
 
         Unreadable parts are zeroed or cut off. Callers authenticate all data, so they treat that as corruption.
         """
-        read = partial(self._location.open(self._path, _locate(folder, name)).read_range, name)
+        read = partial(self._location.open(self._path, _get_object_folder(folder, name)).read_range, name)
         try:
-            return await read_confirmed(self._location, partial(read, start, size))
+            return await read_and_confirm_damage(self._location, partial(read, start, size))
         except ObjectUnreadable as error:
             self.read_errors[name] = str(error)
         return await _read_around_errors(read, start, size) if folder == DATA and size > _SALVAGE_BYTES else b""
@@ -132,11 +132,11 @@ class ResticStore:
         """Return a whole object, from the local cache if possible. Raises ObjectMissing."""
         if self.cache is None:
             return await self.read(folder, name, 0, size)
-        if (data := await trio.to_thread.run_sync(_read_copy, self.cache / name)) is None:
-            await self.remember(name, data := await self.read(folder, name, 0, size))
+        if (data := await trio.to_thread.run_sync(_read_cache_file, self.cache / name)) is None:
+            await self.write_to_cache(name, data := await self.read(folder, name, 0, size))
         return data
 
-    async def remember(self, name: str, data: bytes) -> None:
+    async def write_to_cache(self, name: str, data: bytes) -> None:
         if self.cache is not None:
             await trio.to_thread.run_sync(_write_copy, self.cache / name, data)
 
@@ -163,7 +163,7 @@ class ResticStore:
     async def add(self, folder: str, data: bytes) -> str:
         """Store an object under its content hash, and return that id."""
         name = await trio.to_thread.run_sync(compute_id, data) if len(data) > _MAX_SMALL_BYTES else compute_id(data)
-        await self._put(_locate(folder, name), name, data)
+        await self._put(_get_object_folder(folder, name), name, data)
         return name
 
     async def mark(self, name: str) -> None:
@@ -197,16 +197,16 @@ class ResticStore:
     async def initialize(self, passkey: Passkey | None) -> None:
         """Write the config and key file that restic needs to open the repository, unless they are already intact."""
         await self.prepare()
-        await self._provide("", _CONFIG, self.key.encode_config())
+        await self._write_unless_intact("", _CONFIG, self.key.encode_config())
         if passkey is not None:
             key_file = self.key.encode_key_file(passkey)
-            await self._provide(_KEYS, compute_id(key_file), key_file)
+            await self._write_unless_intact(_KEYS, compute_id(key_file), key_file)
 
-    async def _provide(self, folder: str, name: str, data: bytes) -> None:
+    async def _write_unless_intact(self, folder: str, name: str, data: bytes) -> None:
         try:
             if await self.read(folder, name) != data:
                 # A locked bucket refuses to overwrite the object. Only restic needs it, so backups continue.
-                with tolerate_refusal(self.describe(folder, name)):
+                with ignore_rejected_write(self.describe(folder, name)):
                     await self._put(folder, name, data)
         except ObjectMissing:
             await self._put(folder, name, data)
@@ -236,14 +236,14 @@ class ResticStore:
     ) -> bytes:
         """Encode a snapshot file deterministically, so that a lost snapshot can be recreated from its manifest."""
         document = describe_snapshot(stack, point_id, volume, tree, is_dump=is_dump, is_incomplete=is_incomplete)
-        return self.key.seal_repeatably(document)
+        return self.key.seal_deterministically(document)
 
-    async def provide_snapshots(self, points: Iterable[RecoveryPoint], stored: Collection[str]) -> None:
+    async def write_missing_snapshots(self, points: Iterable[RecoveryPoint], stored: Collection[str]) -> None:
         """Write the snapshots of these points that are not among `stored`."""
         for point in points:
-            for data, document in list_candidates(point):
+            for data, document in list_candidate_documents(point):
                 name = data.name.removeprefix(SNAPSHOT_PREFIX)
-                if name not in stored and compute_id(sealed := self.key.seal_repeatably(document)) == name:
+                if name not in stored and compute_id(sealed := self.key.seal_deterministically(document)) == name:
                     await self.add(SNAPSHOTS, sealed)
 
     async def read_snapshot(self, name: str) -> Snapshot | None:
@@ -280,11 +280,11 @@ async def _read_around_errors(read: Callable[[int, int], Awaitable[bytes]], star
     return bytes(data)
 
 
-def _locate(folder: str, name: str) -> str:
+def _get_object_folder(folder: str, name: str) -> str:
     return f"{DATA}/{name[:2]}" if folder == DATA else folder
 
 
-def _read_copy(path: Path) -> bytes | None:
+def _read_cache_file(path: Path) -> bytes | None:
     try:
         data = path.read_bytes()
     except OSError:

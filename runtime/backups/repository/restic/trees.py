@@ -111,7 +111,7 @@ def _decode(name: bytes) -> str:
     return name.decode("utf-8", "surrogateescape")
 
 
-def _split_text(text: str) -> tuple[str, bytes]:
+def _to_unicode_and_raw(text: str) -> tuple[str, bytes]:
     """Return a name as valid Unicode, together with its raw bytes if they are not UTF-8."""
     raw = os.fsencode(text)
     valid = raw.decode(errors="replace")
@@ -153,9 +153,9 @@ def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, 
     if kind in ("dev", "chardev"):
         node.device = status.st_rdev
     if target:
-        node.linktarget, node.linktarget_raw = _split_text(target)
+        node.linktarget, node.linktarget_raw = _to_unicode_and_raw(target)
     if attributes:
-        named = ((_split_text(key), value) for key, value in sorted(attributes.items()))
+        named = ((_to_unicode_and_raw(key), value) for key, value in sorted(attributes.items()))
         node.extended_attributes = tuple(Attribute(text, value, raw) for (text, raw), value in named)
     return node
 
@@ -170,7 +170,7 @@ def is_unchanged(node: Node, status: os.stat_result) -> bool:
     return node.mtime == (node.ctime if status.st_mtime_ns == status.st_ctime_ns else format_time(status.st_mtime_ns))
 
 
-def split_nodes(items: Iterable[T], get_node: Callable[[T], Node]) -> Iterator[list[T]]:
+def batch_nodes(items: Iterable[T], get_node: Callable[[T], Node]) -> Iterator[list[T]]:
     """Group items into batches whose blobs are looked up in one query. A large file ends its batch, to bound memory."""
     batch, weight = list[T](), 0
     for item in items:
@@ -195,9 +195,9 @@ class TreeBuilder:
         self._separator = b","
         if len(self._plain) > _BUFFERED_BYTES:
             self._stream = self._stream or zstandard.ZstdCompressor().compressobj()
-            self._packed += self._stream.compress(self._take())
+            self._packed += self._stream.compress(self._drain_buffer())
 
-    def _take(self) -> bytearray:
+    def _drain_buffer(self) -> bytearray:
         plain, self._plain = self._plain, bytearray()
         self._checksum.update(plain)
         self._size += len(plain)
@@ -207,9 +207,9 @@ class TreeBuilder:
         """Return the tree's id, its compressed form, and its uncompressed size."""
         self._plain += _END
         if self._stream is None:
-            packed = compressor.compress(self._take())
+            packed = compressor.compress(self._drain_buffer())
         else:
-            packed = b"".join((self._packed, self._stream.compress(self._take()), self._stream.flush()))
+            packed = b"".join((self._packed, self._stream.compress(self._drain_buffer()), self._stream.flush()))
         return self._checksum.hexdigest(), packed, self._size
 
 

@@ -19,15 +19,22 @@ from msgspec import Struct
 
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import Corrupt, compute_id
-from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, Kind, NewPack, PackBuilder, identify_zeros, make_key
+from runtime.backups.repository.restic.packs import (
+    MAX_DATA_BYTES,
+    Kind,
+    NewPack,
+    PackBuilder,
+    compute_zero_blob_id,
+    make_blob_key,
+)
 from runtime.backups.repository.restic.reading import measure_file
 from runtime.backups.repository.restic.trees import (
     VOLUME,
     Node,
     TreeBuilder,
+    batch_nodes,
     describe_file,
     is_unchanged,
-    split_nodes,
     unquote_name,
 )
 from runtime.volumes.archives.tar_writer import FileReader, TreeWalker, find_data_regions, is_sparse
@@ -76,7 +83,7 @@ class BlobWriter:
         self._compressor = zstandard.ZstdCompressor()
 
     def has(self, kind: Kind, blob_id: str) -> bool:
-        if (key := make_key(kind, blob_id)) in self.pending:
+        if (key := make_blob_key(kind, blob_id)) in self.pending:
             return True
         if not (places := self._index.locate(key)):
             return False
@@ -88,7 +95,7 @@ class BlobWriter:
         self.has_repaired |= not places[0].pack.is_usable
         return places[0].pack.is_usable
 
-    def has_all(self, blob_ids: list[str]) -> bool:
+    def are_all_stored(self, blob_ids: list[str]) -> bool:
         """Return whether all these data blobs are stored, using one query.
 
         False is inconclusive; `has` then decides.
@@ -98,20 +105,22 @@ class BlobWriter:
 
     def add_data(self, data: bytes | memoryview) -> str:
         if not self.has("data", blob_id := compute_id(data)):
-            self.pending.add(make_key("data", blob_id))
+            self.pending.add(make_blob_key("data", blob_id))
             packed = self._compressor.compress(data)
             is_smaller = len(packed) < len(data)
             self._data.add(blob_id, self._key.seal(packed if is_smaller else data), len(data) if is_smaller else 0)
         return blob_id
 
     def add_zeros(self, size: int) -> str:
-        return identify_zeros(size) if self.has("data", identify_zeros(size)) else self.add_data(bytes(size))
+        return (
+            compute_zero_blob_id(size) if self.has("data", compute_zero_blob_id(size)) else self.add_data(bytes(size))
+        )
 
     def add_tree(self, tree: TreeBuilder) -> str:
         tree_id, packed, size = tree.finish(self._compressor)
-        self._index.keep_tree(tree_id, packed, size)
+        self._index.cache_tree(tree_id, packed, size)
         if not self.has("tree", tree_id):
-            self.pending.add(make_key("tree", tree_id))
+            self.pending.add(make_blob_key("tree", tree_id))
             self._trees.add(tree_id, self._key.seal(packed), size)
         return tree_id
 
@@ -136,7 +145,7 @@ class Pass(Struct, frozen=True, kw_only=True):
     is_local: bool = False
 
 
-_Earlier = tuple[bytes, Node, bool]
+_PreviousEntry = tuple[bytes, Node, bool]
 """An entry from the previous pass: its name, its node, and whether its blobs are known to be stored."""
 
 
@@ -148,7 +157,7 @@ class _Folder:
         subtree: the previous pass's tree for the subdirectory that is visited next.
     """
 
-    def __init__(self, node: Node | None, earlier: Iterator[_Earlier]) -> None:
+    def __init__(self, node: Node | None, earlier: Iterator[_PreviousEntry]) -> None:
         self.node, self.tree, self.earlier = node, TreeBuilder(), earlier
         self.subtree: str | None = None
 
@@ -180,7 +189,7 @@ class DirectoryWriter(TreeWalker):
         super().__init__(root, is_excluded)
         self._blobs, self._writer, self._previous, self._settled_s = blobs, writer, previous, settled_s
         self._digest_key, self._is_frozen, self._progress = digest_key, is_frozen, progress
-        top = _Folder(None, self._list_earlier(None if previous is None else previous.tree))
+        top = _Folder(None, self._list_previous_entries(None if previous is None else previous.tree))
         top.subtree = next((node.subtree for _, node, _ in top.earlier if node.name == VOLUME), None)
         self._folders = [top]
         self._devices: dict[int, int] = {}
@@ -202,14 +211,14 @@ class DirectoryWriter(TreeWalker):
             is_local=True,
         )
 
-    def _list_earlier(self, tree_id: str | None) -> Iterator[_Earlier]:
+    def _list_previous_entries(self, tree_id: str | None) -> Iterator[_PreviousEntry]:
         if tree_id is None or self._previous is None:
             return
         # The files of a damaged tree are read again.
         with suppress(Corrupt):
-            for batch in split_nodes(self._blobs.read_tree(tree_id), lambda node: node):
+            for batch in batch_nodes(self._blobs.read_tree(tree_id), lambda node: node):
                 trio.from_thread.check_cancelled()
-                is_stored = self._previous.is_local or self._writer.has_all(
+                is_stored = self._previous.is_local or self._writer.are_all_stored(
                     [each for node in batch for each in node.content or ()]
                 )
                 for node in batch:
@@ -232,14 +241,14 @@ class DirectoryWriter(TreeWalker):
                 earlier = next(folder.earlier, None)
             if earlier is None or earlier[0] != raw:
                 folder.subtree = None
-            elif self._reuse(parent, earlier):
+            elif self._reuse_unchanged_file(parent, earlier):
                 continue
             else:
                 folder.subtree = earlier[1].subtree
             yield name
             self._close_folders(depth)
 
-    def _reuse(self, parent: str, earlier: _Earlier) -> bool:
+    def _reuse_unchanged_file(self, parent: str, earlier: _PreviousEntry) -> bool:
         """Add a file without opening it if it is unchanged and its blobs are stored, and return whether that worked."""
         name, node, is_stored = earlier
         if node.content is None or self._previous is None:
@@ -253,7 +262,7 @@ class DirectoryWriter(TreeWalker):
             return False
         if not is_stored and not all(self._writer.has("data", each) for each in node.content):
             return False
-        if node.links <= 1 or not self._join_link(node, status):
+        if node.links <= 1 or not self._reuse_hard_link_contents(node, status):
             self._count(measure_file(self._blobs, node) if is_sparse(status) else node.size)
         self.files += 1
         self._add_node(node)
@@ -266,14 +275,14 @@ class DirectoryWriter(TreeWalker):
         last = os.fsencode(VOLUME if name == "." else name.rpartition("/")[2])
         node = describe_file(last, status, given, target)
         if stat.S_ISDIR(status.st_mode):
-            self._folders.append(_Folder(node, self._list_earlier(self._folders[-1].subtree)))
+            self._folders.append(_Folder(node, self._list_previous_entries(self._folders[-1].subtree)))
             return
-        is_known = node.links > 1 and self._join_link(node, status)
+        is_known = node.links > 1 and self._reuse_hard_link_contents(node, status)
         if descriptor is not None and stat.S_ISREG(status.st_mode) and not is_known:
             node.size, node.content = status.st_size, self._read_file(name, descriptor, status)
         self._add_node(node)
 
-    def _join_link(self, node: Node, status: os.stat_result) -> bool:
+    def _reuse_hard_link_contents(self, node: Node, status: os.stat_result) -> bool:
         """Give a hard link the contents already added under another name, and return whether there were any."""
         # Each snapshot of a volume has a different device number, which would change every tree.
         node.device_id = self._devices.setdefault(status.st_dev, len(self._devices))
@@ -303,7 +312,7 @@ class DirectoryWriter(TreeWalker):
                     block = span[max(0, begin) : begin + block_bytes]
                     content.append(self._add_block(block, is_recent=is_recent))
                     # ext4 reports a preallocated extent as data only while it is cached. The size must not vary.
-                    if has_holes and content[-1] == identify_zeros(len(block)):
+                    if has_holes and content[-1] == compute_zero_blob_id(len(block)):
                         self._size_bytes -= len(block)
                 at += len(span)
                 self._count(len(span))
@@ -316,8 +325,8 @@ class DirectoryWriter(TreeWalker):
             return self._writer.add_data(block)
         digest = Poly1305.generate_tag(self._digest_key, block)
         if self._is_frozen:
-            return self._blobs.index.recall_digest(digest) or self._writer.add_data(block)
-        self._blobs.index.keep_digest(digest, blob_id := self._writer.add_data(block))
+            return self._blobs.index.find_blob_by_digest(digest) or self._writer.add_data(block)
+        self._blobs.index.cache_digest(digest, blob_id := self._writer.add_data(block))
         return blob_id
 
     def _count(self, size_bytes: int) -> None:

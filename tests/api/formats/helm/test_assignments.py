@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.helm.charts.assignments import Kind, assign
+from api.formats.helm.charts.assignments import AssignmentKind, apply_set_assignments
 
 
 @pytest.mark.parametrize(
@@ -27,12 +27,12 @@ from api.formats.helm.charts.assignments import Kind, assign
         ("file", ["a=one,b=two"], '{"a":"text of one","b":"text of two"}'),
     ],
 )  # fmt: skip
-def test_values_that_are_set(kind: Kind, texts: list[str], values: str) -> None:
+def test_values_that_are_set(kind: AssignmentKind, texts: list[str], values: str) -> None:
     import json
 
     made: dict[str, Any] = {}
     for text in texts:
-        assign(made, text, kind, read=lambda name: f"text of {name}")
+        apply_set_assignments(made, text, kind, read=lambda name: f"text of {name}")
     assert made == json.loads(values)
 
 
@@ -51,6 +51,6 @@ def test_values_that_are_set(kind: Kind, texts: list[str], values: str) -> None:
         ("json", "{x", "JSON"),
     ],
 )
-def test_errors_say_what_was_expected(kind: Kind, text: str, message: str) -> None:
+def test_errors_say_what_was_expected(kind: AssignmentKind, text: str, message: str) -> None:
     with pytest.raises(ValueError, match=f"expected {message.replace('=', '[=]')}"):
-        assign({}, text, kind)
+        apply_set_assignments({}, text, kind)

@@ -8,7 +8,13 @@ from typing import Any
 
 import pytest
 
-from api.formats.helm.charts.index import choose_version, find_entries, parse_entry, search, split_json_lines
+from api.formats.helm.charts.index import (
+    choose_version,
+    convert_json_index_to_lines,
+    find_chart_entries,
+    parse_entry,
+    search,
+)
 from api.formats.helm.charts.model import ChartError, ChartSearch
 
 INDEX = b"""apiVersion: v1
@@ -53,18 +59,20 @@ def test_search(wanted: dict[str, Any], found: list[str]) -> None:
 def test_an_index_in_json() -> None:
     """As `helm repo index --json` writes it, in one line."""
     items: list[dict[str, Any]] = [{"name": "web", "version": "1.2.0", "urls": ["a"]}, {"version": "1.1.0"}]
-    index = split_json_lines(json.dumps({"apiVersion": "v1", "entries": {"web": items, "other": []}}).encode())
+    index = convert_json_index_to_lines(
+        json.dumps({"apiVersion": "v1", "entries": {"web": items, "other": []}}).encode()
+    )
     assert [each.version for each in search(index, ChartSearch(all_versions=True))] == ["1.2.0", "1.1.0"]
     assert choose_version(index, "web", "") == ("1.2.0", items[0])
-    assert split_json_lines(INDEX) == INDEX
+    assert convert_json_index_to_lines(INDEX) == INDEX
     with pytest.raises(ChartError, match=r"index.yaml: Expected `object`, got `array` - at `\$.entries`"):
-        split_json_lines(b'{"entries": []}')
+        convert_json_index_to_lines(b'{"entries": []}')
 
 
 def test_the_entry_of_a_version() -> None:
     version, item = choose_version(INDEX, "web", "") or ("", {})
     assert (version, item["dependencies"], item["appVersion"]) == ("1.2.0", [{"name": "db", "version": "9.0.0"}], 1.1)
-    assert parse_entry(find_entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
+    assert parse_entry(find_chart_entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
     assert choose_version(INDEX, "none", "") is None
     with pytest.raises(ChartError, match=r"chart 'web' has no version 9; there are: 2.0.0-rc.1, 1.2.0, 1.0.0"):
         choose_version(INDEX, "web", "9")

@@ -10,7 +10,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from api.formats.helm.charts.index import find_entries
+from api.formats.helm.charts.index import find_chart_entries
 from api.formats.helm.charts.model import ChartError, ChartRepository
 from api.formats.helm.charts.repository import RepositoryClient, fetch
 from api.formats.helm.charts.service import HelmCharts
@@ -41,13 +41,13 @@ generated: now
     [("web", ["2.0.0", "1.0.0"]), ("web-extra", ["3.0.0"]), ("quoted", ["1.0.0"]), ("db", []), ("generated", [])],
 )
 def test_the_versions_in_an_index(chart: str, versions: list[str]) -> None:
-    assert list(find_entries(INDEX, chart)) == versions
+    assert list(find_chart_entries(INDEX, chart)) == versions
 
 
 def test_indexes_without_charts() -> None:
-    assert find_entries(b"entries: {}\n", "web") == {}
+    assert find_chart_entries(b"entries: {}\n", "web") == {}
     with pytest.raises(ChartError, match="expected `entries`"):
-        find_entries(b"<html>", "web")
+        find_chart_entries(b"<html>", "web")
 
 
 def push(registry: DockerRegistry, version: str) -> str:

@@ -157,7 +157,7 @@ def test_only_a_refused_redial_of_the_leader_starts_an_election_before_the_timeo
     bench.core.transport.link_down("b")
     bench.tick(bench.settings.heartbeat_s / 2)
     assert not bench.take("pre_vote")
-    bench.core.link_refused("b")
+    bench.core.on_link_refused("b")
     bench.tick(bench.settings.heartbeat_s / 2)
     assert bench.take("pre_vote")
     assert bench.core._getLeader().id == "b", "the link alone may have failed"

@@ -47,7 +47,7 @@ def test_a_snapshot_chunk_commits_nothing(bench):
     assert bench.core.raftCommitIndex == 1
     (answer,) = bench.take("snapshot_answer")
     assert (answer[1]["offset"], answer[1]["done"]) == (4, False)
-    bench.core._drop_receiving()
+    bench.core._discard_incoming_snapshot()
 
 
 def test_replacing_a_committed_entry_is_an_error(bench):

@@ -10,8 +10,8 @@ import msgpack
 
 from consensus.raft.journal import Flush, Journal, _Append
 from consensus.raft.record import NO_OP, Entry
-from consensus.raft.snapshot import Snapshot, SnapshotHeader, base_entry
-from consensus.raft.storage import _voters
+from consensus.raft.snapshot import Snapshot, SnapshotHeader, make_snapshot_base_entry
+from consensus.raft.storage import _build_voter_history
 from consensus.raft.voter_set import Identity, VoterHistory
 from consensus.raft.votes import Votes
 
@@ -69,10 +69,10 @@ class Disk:
             first, last = self.entries[0], self.entries[-1]
             assert header.index >= first.index, "a hole between snapshot and journal"
             if not (header.index <= last.index and self.entries[header.index - first.index].term == header.term):
-                self.entries = [base_entry(header)]
+                self.entries = [make_snapshot_base_entry(header)]
         else:
             assert self.entries[0].index == 1, "the snapshot is lost"
-        voters = _voters(self.identity, snapshot, self.entries)
+        voters = _build_voter_history(self.identity, snapshot, self.entries)
         return Journal(self, list(self.entries), self.votes, self.keep_votes), voters, snapshots  # type: ignore[arg-type]
 
 
@@ -100,7 +100,7 @@ class MemorySnapshots:
         self._disk.snapshot = bytes(receiving.data)
         return snapshot
 
-    def open_sending(self) -> MemorySending | None:
+    def begin_sending(self) -> MemorySending | None:
         if self.header is None or self._disk.snapshot is None:
             return None
         return MemorySending(unpack_snapshot(self._disk.snapshot).header.index, self._disk.snapshot)

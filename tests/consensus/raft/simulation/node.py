@@ -12,7 +12,7 @@ import msgpack
 from consensus.raft.core import Core
 from consensus.raft.durability import Durability
 from consensus.raft.journal import Flush
-from consensus.raft.transport import transport_over
+from consensus.raft.transport import make_transport_factory
 from consensus.raft.voter_set import Identity
 from tests.consensus.raft.simulation.memory import Disk
 from tests.consensus.raft.simulation.properties import Properties, must
@@ -102,7 +102,7 @@ class SimulatedNode:
             fsm=self.fsm,
             snapshots=snapshots,
             durability=self.durability,
-            transport=transport_over(self),
+            transport=make_transport_factory(self),
             rng=random.Random(world.rng.random()),
             clock=lambda: world.now_s,
             applied_index=applied,
@@ -209,7 +209,7 @@ class SimulatedNode:
     def peer_crashed(self, name: str) -> None:
         if self.up and name in self.linked:
             self.core.transport.link_down(name)
-            self.core.link_refused(name)
+            self.core.on_link_refused(name)
 
     def send(self, node_id: str, body: Any) -> bool:
         if node_id not in self.linked:

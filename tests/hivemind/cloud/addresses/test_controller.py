@@ -20,9 +20,9 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import NodeStatus
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.cloud.addresses.controller import MAX_PAUSE_S, MAX_RETRY_PAUSE_S, AddressController
-from hivemind.cloud.addresses.hosts import NodeReport
+from hivemind.cloud.addresses.hosts import NodeNetworkReport
 from hivemind.cloud.addresses.plan import RESTART_GRACE_S
 from hivemind.cloud.error_translation import ErrorTranslatingAddressDriver
 from runtime.container_access import NodeUnreachable
@@ -59,19 +59,21 @@ class World:
         self.problems: dict[str, str] = {}
         self._driver = ErrorTranslatingAddressDriver("cloud", account.driver(provider, api))
 
-    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> Committed:
+    async def propose(self, command: c.AnyCommand, *, timeout_s: float = 10.0) -> CommittedCommand:
         await trio.sleep(0.01)
-        return Committed(self.feed.fsm.index, self.feed(command, time_s=trio.current_time()))
+        return CommittedCommand(self.feed.fsm.index, self.feed(command, time_s=trio.current_time()))
 
     def make_keeper(self) -> AddressController:
         async def driver(provider: CloudProvider) -> ErrorTranslatingAddressDriver:
             return self._driver
 
-        async def ask(node_id: str, address: str) -> NodeReport:
+        async def ask(node_id: str, address: str) -> NodeNetworkReport:
             await trio.sleep(0.01)
             if node_id in self.silent:
                 raise NodeUnreachable(node_id)
-            return NodeReport(**self.account.describe_node(int(node_id[1])), problem=self.problems.get(node_id, ""))
+            return NodeNetworkReport(
+                **self.account.describe_node(int(node_id[1])), problem=self.problems.get(node_id, "")
+            )
 
         return AddressController(self.feed.fsm, self, Leadership(), driver, ask=ask, now_s=trio.current_time)
 
@@ -103,7 +105,7 @@ class World:
 
     @property
     def alert(self) -> Alert | None:
-        return self.feed.state.alerts.get(AlertKind.ADDRESS_STUCK.id_of(ADDRESS))
+        return self.feed.state.alerts.get(AlertKind.ADDRESS_STUCK.get_lifecycle_id(ADDRESS))
 
 
 @pytest.fixture(params=[HetznerAccount, DigitalOceanAccount, AwsAccount])
@@ -415,15 +417,15 @@ async def test_after_any_faults_the_addresses_settle_at_fit_nodes(
                 node = world.feed.state.nodes[f"n{rng.randint(1, 3)}"]
                 match rng.randrange(3):
                     case 0:
-                        world.set_status(node.id, NodeStatus.LOST if node.holds_tasks else NodeStatus.READY)
+                        world.set_status(node.id, NodeStatus.LOST if node.has_live_tasks else NodeStatus.READY)
                     case 1:
                         world.feed(c.SetMaintenance(node.id, enable=not node.maintenance, drain=not node.maintenance))
                     case 2:
                         world.account.next.append(rng.choice([httpx2.Response(503), httpx2.ReadTimeout("lost")]))
                 await trio.sleep(rng.expovariate(0.5))
     for node in list(world.feed.state.nodes.values()):
-        if node.holds_tasks != (node.id != "n1"):
-            world.set_status(node.id, NodeStatus.LOST if node.holds_tasks else NodeStatus.READY)
+        if node.has_live_tasks != (node.id != "n1"):
+            world.set_status(node.id, NodeStatus.LOST if node.has_live_tasks else NodeStatus.READY)
     async with world.lead():
         await trio.sleep(MAX_PAUSE_S)
         assert {world.locate(), world.locate(SECOND)} <= {2, 3}

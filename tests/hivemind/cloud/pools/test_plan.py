@@ -20,7 +20,7 @@ from consensus.model.node_pool import NodePool
 from consensus.model.volume import Volume
 from consensus.queries.nodes.machine_request import make_machine_request
 from hivemind.cloud.pools import failure_backoff
-from hivemind.cloud.pools.plan import Plan, PlannerInputs, PlannerMemory, make_plan
+from hivemind.cloud.pools.plan import AutoscalingPlan, PlannerInputs, PlannerMemory, make_plan
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, facts, running, spec
@@ -59,12 +59,12 @@ class World:
             self.do(c.ReportTasks(task.node_id, [c.TaskReport(task.id, running())]))
         self.now_s += 30
 
-    def plan(self, known: PlannerInputs = KNOWN) -> Plan:
+    def plan(self, known: PlannerInputs = KNOWN) -> AutoscalingPlan:
         plan = make_plan(self.state, known, self.memory, self.now_s)
         self.memory = plan.memory
         return plan
 
-    def carry_out(self, plan: Plan, *, joins: bool = True) -> None:
+    def carry_out(self, plan: AutoscalingPlan, *, joins: bool = True) -> None:
         for command in plan.commands:
             self.do(command)
         for name, count in plan.creations.items():
@@ -97,10 +97,10 @@ class World:
                     self.do(c.RemoveNode(machine.node_id, force=True))
                 self.do(c.ForgetCloudMachine(name=machine.name, operation=machine.operation))
 
-    def removed(self, plan: Plan) -> list[str]:
+    def removed(self, plan: AutoscalingPlan) -> list[str]:
         return [each.name for each in plan.commands if isinstance(each, c.DeleteCloudMachine)]
 
-    def message(self, plan: Plan) -> str:
+    def message(self, plan: AutoscalingPlan) -> str:
         (report,) = [each.report for each in plan.commands if isinstance(each, c.ReportNodePool)]
         return report.message
 

@@ -11,7 +11,7 @@ from consensus import clock
 from consensus.commands import AcknowledgeAlert
 from consensus.replica.proposer import LocalProposer
 from hivemind.node.monitors import memory_watch
-from hivemind.node.monitors.memory_watch import ALERT_DURATION_S, MemoryWatch
+from hivemind.node.monitors.memory_watch import ALERT_DURATION_S, OomKillWatch
 from runtime.node.oom_kills import OomKill
 from tests.consensus.apply.test_backup import feed_with
 
@@ -31,7 +31,7 @@ async def test_the_alert_follows_the_kills(
     monkeypatch.setattr(memory_watch, "CHECK_INTERVAL_S", 600)
     feed, kills = feed_with(), Kills()
     proposer = LocalProposer(feed.fsm, now_s=trio.current_time)
-    nursery.start_soon(MemoryWatch("n1", feed.fsm, proposer, lambda: kills, trio.lowlevel.checkpoint).run)
+    nursery.start_soon(OomKillWatch("n1", feed.fsm, proposer, lambda: kills, trio.lowlevel.checkpoint).run)
 
     async def wait(seconds: float, *new: OomKill) -> str:
         kills.extend(new)

@@ -12,7 +12,7 @@ from consensus.model.copy_record import CopyName
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import find_group
 from hivemind.node.monitors import mirror_watch
-from hivemind.observability.mirror_metrics import collect_copy_metrics
+from hivemind.observability.mirror_metrics import collect_mirror_lag_metrics
 from hivemind.orchestrator.alerts import failure_alerts
 from runtime.images.needs import find_needed_images
 from tests.runtime.volumes.hosts import World
@@ -84,9 +84,9 @@ def test_a_mirror_keeps_the_images_of_the_apps(world):
 
 
 def test_the_gauge_has_a_sample_for_each_copy():
-    (gauge,) = collect_copy_metrics(lambda: [("shop/data", 1.5), ("files", 3.0)])()
+    (gauge,) = collect_mirror_lag_metrics(lambda: [("shop/data", 1.5), ("files", 3.0)])()
     assert [(*sample.labels.values(), sample.value) for sample in gauge.samples] == [
         ("shop", "data", 1.5),
         ("default", "files", 3.0),
     ]
-    assert [family.samples for family in collect_copy_metrics(list)()] == [[]]
+    assert [family.samples for family in collect_mirror_lag_metrics(list)()] == [[]]

@@ -11,7 +11,7 @@ import trio
 from consensus.model.volume import Volume
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.node.monitors.volume_watch import describe_space
+from hivemind.node.monitors.volume_watch import describe_low_space
 from runtime import labels
 from runtime.engine.base import VolumeState
 from runtime.node import disks
@@ -40,7 +40,7 @@ def volume(name="data", **fields):
     ],
 )
 def test_thresholds(disk, raised, severity):
-    problem = describe_space(volume(), "n1", ["db"], disk, raised=raised)
+    problem = describe_low_space(volume(), "n1", ["db"], disk, raised=raised)
     assert (problem and problem.severity) == severity
 
 
@@ -54,7 +54,7 @@ def test_thresholds(disk, raised, severity):
     ],
 )
 def test_the_limit_is_blamed_only_if_it_is_enforced(fields, place):
-    message = describe_space(volume(**fields), "n1", list("abcde"), Disk(GIB, 0), raised=False).message
+    message = describe_low_space(volume(**fields), "n1", list("abcde"), Disk(GIB, 0), raised=False).message
     assert "default/data, used by a, b, c and 2 more, is full on node n1: 0 of 1024 MiB free" in message
     assert f"{place};" in message
 

@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.model.address import FloatingAddress
 from consensus.model.event import EventPosition
 from hivemind.observability.address_metrics import collect_address_metrics
-from hivemind.orchestrator.alerts.address_watch import ALERT_DELAY_S, Observer
+from hivemind.orchestrator.alerts.address_watch import ALERT_DELAY_S, AddressAlertPlanner
 from runtime.addresses.services import AddressStatus
 from tests.consensus.making import Feed
 
@@ -18,7 +18,7 @@ HELD, FIT, UNFIT = AddressStatus(held=True), AddressStatus(), AddressStatus(prob
 
 class Leader:
     def __init__(self):
-        self.feed, self.observer, self.now_s = Feed(), Observer(), 0.0
+        self.feed, self.observer, self.now_s = Feed(), AddressAlertPlanner(), 0.0
         self.feed.add_nodes(2)
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=ADDRESS)))
 
@@ -44,9 +44,9 @@ def leader():
 def test_each_move_is_one_event_also_when_the_leader_was_the_holder(leader):
     leader.see(n1=HELD, n2=FIT)
     leader.see(n1=HELD, n2=HELD)
-    leader.observer = Observer()
+    leader.observer = AddressAlertPlanner()
     leader.see(n2=HELD)
-    leader.observer = Observer()
+    leader.observer = AddressAlertPlanner()
     leader.see(n1=FIT, n2=HELD)
     assert leader.list_moves() == ["node/n1", "node/n2"]
     leader.feed.accepted(c.RemoveNode("n2", force=True))

@@ -202,6 +202,6 @@ def test_reschedule_after_delays_the_replacement_of_lost_replicas(level: int) ->
     feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
     lost_s = feed.state.nodes["n2"].status_since_s
     for after_s, replaced in ((29.0, {"hasty"}), (30.0, {"hasty", "web"})):
-        assert rescheduling.awaits_nodes(feed.state)
+        assert rescheduling.has_tasks_on_lost_nodes(feed.state)
         feed.accepted(*rescheduling.plan(feed.state, lost_s + after_s))
         assert {feed.state.tasks[task_id].app for task_id in feed.state.unplaced_task_ids} == replaced

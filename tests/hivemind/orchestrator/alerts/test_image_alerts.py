@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus import commands as c
-from consensus.model.image_scan import Finding, ImageScan, Severity, pack
+from consensus.model.image_scan import Finding, ImageScan, Severity, compress_findings
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 from hivemind.orchestrator.alerts import image_alerts
 from tests.consensus.making import Feed, spec
@@ -21,7 +21,7 @@ def _scan(feed: Feed, data_s: float, *findings: Finding) -> None:
                 node_id="node-1",
                 scanned_at_s=data_s,
                 data_updated_at_s=data_s,
-                packed=pack(findings),
+                packed=compress_findings(findings),
             )
         )
     )

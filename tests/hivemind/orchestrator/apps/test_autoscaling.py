@@ -16,10 +16,15 @@ from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.task import Task
 from consensus.outcomes import Refusal, RefusalCode
-from consensus.replica.events import Gap
+from consensus.replica.events import EventGap
 from hivemind.orchestrator.apps import rollout
-from hivemind.orchestrator.apps.autoscaling import Autoscaling, Recommendation, replicas_for, stabilised
-from hivemind.orchestrator.apps.cpu_use import MAX_READING_AGE_S, CpuUse
+from hivemind.orchestrator.apps.autoscaling import (
+    Autoscaler,
+    Recommendation,
+    apply_stabilisation_windows,
+    compute_desired_replicas,
+)
+from hivemind.orchestrator.apps.cpu_use import MAX_READING_AGE_S, CpuUsageHistory
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from runtime.engine.base import CpuTime
@@ -35,14 +40,16 @@ cores = st.floats(0, 400)
 def test_fully_measured_apps_follow_the_kubernetes_formula(count: int, used: float) -> None:
     ratio = used / (TARGET * count)
     wanted = count if abs(ratio - 1) <= 0.1 else math.ceil(count * ratio - 1e-6)
-    assert replicas_for(RULE, TARGET, count, count, used) == max(1, min(1000, wanted, max(2 * count, count + 4)))
+    assert compute_desired_replicas(RULE, TARGET, count, count, used) == max(
+        1, min(1000, wanted, max(2 * count, count + 4))
+    )
 
 
 @given(replicas, st.integers(0, 200), cores)
 def test_missing_measurements_do_not_change_the_number(count: int, measured: int, used: float) -> None:
     """For any use from 0 to the target, the number is not further off than with all measurements."""
     measured = min(measured, count)
-    found = replicas_for(RULE, TARGET, count, measured, used)
+    found = compute_desired_replicas(RULE, TARGET, count, measured, used)
     missing = count - measured
     if found > count:
         assert used > TARGET * count
@@ -55,15 +62,17 @@ def test_missing_measurements_do_not_change_the_number(count: int, measured: int
 @given(replicas, cores, cores)
 def test_more_use_never_means_fewer_replicas(count: int, one: float, more: float) -> None:
     low, high = sorted((one, one + more))
-    assert replicas_for(RULE, TARGET, count, count, low) <= replicas_for(RULE, TARGET, count, count, high)
+    assert compute_desired_replicas(RULE, TARGET, count, count, low) <= compute_desired_replicas(
+        RULE, TARGET, count, count, high
+    )
 
 
 @given(replicas, cores)
 def test_the_number_settles_under_steady_load(count: int, used: float) -> None:
     """The number stops changing, and each replica is near its target then."""
     for _ in range(12):
-        count = replicas_for(RULE, TARGET, count, count, used)
-    assert replicas_for(RULE, TARGET, count, count, used) == count
+        count = compute_desired_replicas(RULE, TARGET, count, count, used)
+    assert compute_desired_replicas(RULE, TARGET, count, count, used) == count
     assert used <= TARGET * count * 1.1 + 1e-9 or count == 1000
     assert used > TARGET * (count - 1) * 0.9 - 1e-9 or count == 1
 
@@ -71,7 +80,7 @@ def test_the_number_settles_under_steady_load(count: int, used: float) -> None:
 @given(st.integers(1, 20), st.integers(0, 20), replicas, cores)
 def test_the_number_stays_within_its_bounds(low: int, more: int, count: int, used: float) -> None:
     rule = Autoscale(min=low, max=low + more, cpu_target=50)
-    assert low <= replicas_for(rule, TARGET, count, count, used) <= low + more
+    assert low <= compute_desired_replicas(rule, TARGET, count, count, used) <= low + more
 
 
 @pytest.mark.slow
@@ -87,7 +96,7 @@ def test_the_number_changes_only_as_far_as_all_recommendations_in_the_window_all
     history = [Recommendation(at_s, number) for at_s, number in sorted(recommended)]
     now_s = history[-1].at_s
     rule = Autoscale(min=1, max=50, cpu_target=50, up_window=up_s, down_window=down_s)
-    found = stabilised(history, count, rule, now_s)
+    found = apply_stabilisation_windows(history, count, rule, now_s)
     in_up = [call.replicas for call in history if call.at_s > now_s - up_s] or [history[-1].replicas]
     in_down = [call.replicas for call in history if call.at_s > now_s - down_s] or [history[-1].replicas]
     if found > count:
@@ -100,7 +109,7 @@ def test_the_number_changes_only_as_far_as_all_recommendations_in_the_window_all
 
 
 def test_use_is_averaged_over_the_window_and_dropped_when_stale() -> None:
-    use = CpuUse()
+    use = CpuUsageHistory()
     for second in range(40):
         # Idle for 20 s, then one core.
         use.note({"a": CpuTime(1e9 + second, max(0.0, second - 20.0))}, float(second))
@@ -115,7 +124,7 @@ def test_use_is_averaged_over_the_window_and_dropped_when_stale() -> None:
 
 
 def test_work_that_moves_to_a_new_replica_does_not_count_twice() -> None:
-    use = CpuUse()
+    use = CpuUsageHistory()
     for second in range(13):
         times = {"old": CpuTime(float(second), second - max(0, second - 10) / 2)}
         if second >= 10:
@@ -141,8 +150,8 @@ class Watch:
 
     def elect(self) -> None:
         """Continue with a new leader."""
-        self.autoscaling = Autoscaling()
-        self.autoscaling.touched(["web"])
+        self.autoscaling = Autoscaler()
+        self.autoscaling.mark_apps_changed(["web"])
 
     @property
     def replicas(self) -> int:
@@ -246,7 +255,7 @@ def test_a_scale_out_of_bounds_is_refused_and_a_stale_decision_too() -> None:
     assert isinstance(watch.feed(c.ScaleApp("web", 4, "busy", previous=3)), Refusal)
     watch.feed.accepted(c.ScaleApp("web", 4, "busy", previous=2))
     events = watch.feed.fsm.events.read_after(watch.feed.fsm.events.before_oldest)
-    assert not isinstance(events, Gap)
+    assert not isinstance(events, EventGap)
     scaled = [event.data for event in events if event.type is EventType.APP_SCALED]
     assert [(data["previous_replicas"], data["replicas"], data["reason"]) for data in scaled] == [(2, 4, "busy")]
 

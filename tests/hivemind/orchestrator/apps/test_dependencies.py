@@ -14,7 +14,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
 from hivemind.orchestrator.apps import replicas, rolling, rollout
-from hivemind.orchestrator.apps.limits import limits_of
+from hivemind.orchestrator.apps.limits import compute_rollout_limits
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
@@ -191,7 +191,7 @@ def test_a_rollout_respects_min_available() -> None:
     strategy = RollingUpdate(max_unavailable=4, max_surge=0)
     feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
     app = feed.state.apps["web"]
-    assert limits_of(feed.state, app, feed.state.find_deployment(app)).unavailable == 1
+    assert compute_rollout_limits(feed.state, app, feed.state.find_deployment(app)).unavailable == 1
 
 
 @pytest.mark.parametrize("given", ["many", -1])

@@ -15,7 +15,7 @@ from consensus.model.deployment import Change, FailedReplica, Move
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Health, Task
 from hivemind.orchestrator.apps import replicas, rolling
-from hivemind.orchestrator.apps.failed_replicas import READ_TIMEOUT_S, with_failed_replicas
+from hivemind.orchestrator.apps.failed_replicas import READ_TIMEOUT_S, attach_failed_replica_logs
 from runtime.container_access import LINES, TEXT_LENGTH, truncate_log_tail
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
@@ -42,7 +42,7 @@ async def says_why(task: Task, count: int) -> Sequence[str]:
 
 async def test_the_deployment_keeps_the_last_lines() -> None:
     feed, command, new = failing(LEVEL)
-    feed.accepted(await with_failed_replicas(command, feed.state, says_why))
+    feed.accepted(await attach_failed_replica_logs(command, feed.state, says_why))
     (deployment,) = feed.state.deployments.values()
     reported = FailedReplica(
         container_id=new.id,
@@ -56,7 +56,7 @@ async def test_the_deployment_keeps_the_last_lines() -> None:
 async def test_the_field_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
     """They would refuse the entry, so the deployment would never fail."""
     feed, command, _ = failing(2)
-    assert await with_failed_replicas(command, feed.state, says_why) == command
+    assert await attach_failed_replica_logs(command, feed.state, says_why) == command
 
 
 @pytest.mark.parametrize("patience_s", [0.5, 100.0])
@@ -69,7 +69,7 @@ async def test_a_node_that_does_not_answer_does_not_delay_the_rollback(
         await trio.sleep(patience_s)
         return ["late"]
 
-    reported = await with_failed_replicas(command, feed.state, slow)
+    reported = await attach_failed_replica_logs(command, feed.state, slow)
     assert trio.current_time() <= READ_TIMEOUT_S
     assert [replica.container_id for replica in reported.failed_replicas] == [new.id]
     assert reported.failed_replicas[0].last_lines == (["late"] if patience_s < READ_TIMEOUT_S else [])

@@ -37,7 +37,7 @@ def settle(feed: Feed) -> None:
         commands += placement.plan(state, SILENCE)
         for task in state.tasks.values():
             node = None if task.node_id is None else state.nodes[task.node_id]
-            if node is None or not node.holds_tasks:
+            if node is None or not node.has_live_tasks:
                 continue
             if not task.wanted:
                 commands.append(c.ReportTasks(node.id, [], [task.id]))

@@ -48,7 +48,7 @@ def _images(feed: Feed) -> list[str]:
 
 
 def _run(feed: Feed, name: str) -> Run:
-    run_id = _deployment(feed).run_of_hook(name)
+    run_id = _deployment(feed).find_hook_run_id(name)
     assert run_id is not None, f"hook {name} was not begun"
     return feed.state.runs[run_id]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from consensus import commands as c
-from consensus.apply.naming import as_written
+from consensus.apply.naming import to_user_facing_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.job import JobSpec
@@ -93,7 +93,7 @@ def test_a_rollback_brings_the_earlier_version_back_and_lasts() -> None:
     settle(feed)
     assert pins(feed) == {"a": 1}
     assert len(feed.state.deployments) == 1
-    first = as_written(feed.state, feed.state.apps["web"].spec, pins=True)
+    first = to_user_facing_spec(feed.state, feed.state.apps["web"].spec, pins=True)
     feed.accepted(c.CreateDeployment("web", Change(image="other"), execute=True))
     settle(feed)
     assert pins(feed) == {"a": 2}
@@ -195,6 +195,6 @@ def test_written_specs_have_no_pins() -> None:
     feed = began(DataMount(name="a"))
     stored = feed.state.apps["web"].spec
     assert stored.secrets == [DataMount(name="a", pinned=1)]
-    assert as_written(feed.state, stored).secrets == [DataMount(name="a")]
+    assert to_user_facing_spec(feed.state, stored).secrets == [DataMount(name="a")]
     given = AppSpec(name="web", image="busybox", secrets=[DataMount(name="a", pinned=1)])
     assert list(given.problems()) == [("secrets[0].pinned", "expected none: only the cluster sets it; use version")]

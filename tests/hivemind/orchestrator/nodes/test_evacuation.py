@@ -34,7 +34,7 @@ def evacuate(feed: Feed, node: str = "n1") -> None:
     obstacle = feed.state.nodes[node].obstacle
     assert obstacle is not None
     due_s = obstacle.since_s + CONFIG.restart_grace_s
-    assert evacuation.due_at_s(feed.state, CONFIG) == due_s
+    assert evacuation.find_next_evacuation_s(feed.state, CONFIG) == due_s
     assert evacuation.plan(feed.state, CONFIG, due_s - 0.1) == []
     commands = evacuation.plan(feed.state, CONFIG, due_s)
     assert commands == [c.EvacuateNode(node)]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from consensus.model.node import Node, NodeStatus
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.nodes import voters
-from hivemind.orchestrator.nodes.observer import Evidence
+from hivemind.orchestrator.nodes.observer import LivenessEvidence
 from hivemind.orchestrator.nodes.voters import ZONE, AddVoter, HandOver, RemoveVoter
 from tests.consensus.making import facts
 
@@ -25,14 +25,14 @@ def node(name: str, status: NodeStatus = NodeStatus.READY, **more: Any) -> Node:
 def plan(
     nodes: list[Node], voting: list[str], *, behind: set[str] | None = None, lost_s: float = 99.0
 ) -> voters.VoterChange | None:
-    evidence = {n.id: Evidence(in_status_s=lost_s) for n in nodes}
+    evidence = {n.id: LivenessEvidence(in_status_s=lost_s) for n in nodes}
     known = {n.id: n for n in nodes}
     return voters.plan(known, "n1", voting, lambda name: name not in (behind or set()), evidence, CONFIG)
 
 
 def may_change(nodes: list[Node], voting: list[str]) -> bool:
-    evidence = {n.id: Evidence(in_status_s=0.0) for n in nodes}
-    return voters.may_change({n.id: n for n in nodes}, "n1", voting, evidence, CONFIG)
+    evidence = {n.id: LivenessEvidence(in_status_s=0.0) for n in nodes}
+    return voters.is_change_pending({n.id: n for n in nodes}, "n1", voting, evidence, CONFIG)
 
 
 def ready(count: int) -> list[Node]:

@@ -17,13 +17,13 @@ from consensus.log.entry import CommandId
 from consensus.model.app_spec import Port
 from consensus.model.mounts import VolumeMount
 from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import section_of
+from consensus.model.setting import read_settings_section
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.store.state import State
 from hivemind.orchestrator.apps import replicas, rolling
 from hivemind.orchestrator.placing import placement, rebalancing
-from hivemind.orchestrator.scheduler.capacity import Candidate, ReservedCache
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from tests.consensus.making import Feed, facts, running, spec
 
@@ -91,8 +91,8 @@ def unevenness(state: State) -> tuple[int, int, list[float]]:
         nodes[task.app, task.node_id] += 1
         label = state.resolve_spec(task).spread
         zones[task.app, state.nodes[task.node_id].facts.labels.get(label, "") if label else ""] += 1
-    of_settings, cache = section_of(state.settings, SchedulerSettings), ReservedCache()
-    booked = [Candidate(node, cache.of(state, node.id), of_settings).booked for node in state.nodes.values()]
+    of_settings, cache = read_settings_section(state.settings, SchedulerSettings), ReservedCache()
+    booked = [CandidateNode(node, cache.of(state, node.id), of_settings).booked for node in state.nodes.values()]
     squares = [sum(count * count for count in counts.values()) for counts in (zones, nodes)]
     return squares[0], squares[1], sorted(booked, reverse=True)
 
@@ -299,4 +299,4 @@ def test_rebalancing_ends_with_a_balanced_cluster(seed: int) -> None:
     for name, app in feed.state.apps.items():
         if app.spec.spread is None and app.spec.resources.cpu < 0.5:
             assert max(spread(feed, name)) - min(spread(feed, name)) <= 1
-    assert section_of(feed.state.settings, SchedulerSettings).rebalance
+    assert read_settings_section(feed.state.settings, SchedulerSettings).rebalance

@@ -8,9 +8,9 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.store.tables import TABLES
-from hivemind.orchestrator.scheduled.backups import BackupWatch, due_s
+from hivemind.orchestrator.scheduled.backups import BackupPlanner, compute_next_action_s
 from hivemind.orchestrator.scheduled.rewinding import ScheduleRewinder
-from hivemind.orchestrator.scheduled.verifications import VerificationWatch
+from hivemind.orchestrator.scheduled.verifications import VerificationPlanner
 from tests.consensus import making
 from tests.consensus.apply.test_backup import feed_with, row, spec
 from tests.consensus.making import Feed
@@ -18,7 +18,7 @@ from tests.hivemind.orchestrator.test_volume_groups import Cluster
 
 
 def test_missed_instants_cause_only_one_backup() -> None:
-    feed, watch = feed_with(), BackupWatch()
+    feed, watch = feed_with(), BackupPlanner()
     assert (watch.plan(feed.state, 1019.0), watch.due_at_s) == ([], 1020.0)
     assert watch.plan(feed.state, 1320.0 + 59) == [c.BeginBackup("nightly", 1, 1320.0)]
     assert watch.plan(feed.state, 1320.0 + 59) == [c.BeginBackup("nightly", 1, 1320.0)], "until it has begun"
@@ -27,7 +27,7 @@ def test_missed_instants_cause_only_one_backup() -> None:
 
 
 def test_schedules_of_one_volume_take_turns() -> None:
-    feed, watch = feed_with(spec("a"), spec("b")), BackupWatch()
+    feed, watch = feed_with(spec("a"), spec("b")), BackupPlanner()
     assert watch.plan(feed.state, 1020.0) == [c.BeginBackup("a", 1, 1020.0)]
     feed.accepted(c.BeginBackup("a", 1, 1020.0))
     assert watch.plan(feed.state, 1021.0) == []
@@ -36,7 +36,7 @@ def test_schedules_of_one_volume_take_turns() -> None:
 
 
 def test_failed_backups_are_repeated_with_growing_delays() -> None:
-    feed, watch = feed_with(spec(schedule="@yearly")), BackupWatch()
+    feed, watch = feed_with(spec(schedule="@yearly")), BackupPlanner()
     feed.accepted(c.TriggerBackup("nightly"))
     for number, pause_s in ((1, 60.0), (2, 120.0), (3, 240.0)):
         feed.accepted(c.EndBackup("nightly", number, error="no room"))
@@ -50,7 +50,7 @@ def test_failed_backups_are_repeated_with_growing_delays() -> None:
 
 
 def test_a_backup_on_a_lost_node_ends_and_waits_for_the_node() -> None:
-    feed, watch = feed_with(), BackupWatch()
+    feed, watch = feed_with(), BackupPlanner()
     feed.accepted(c.BeginBackup("nightly", 1, 1020.0))
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST, "n1-1", "gone"))
     (ended,) = watch.plan(feed.state, 1021.0)
@@ -62,7 +62,7 @@ def test_a_backup_on_a_lost_node_ends_and_waits_for_the_node() -> None:
 
 
 def test_a_backup_without_a_report_ends_after_its_timeout() -> None:
-    feed, watch = feed_with(spec(timeout="10m")), BackupWatch()
+    feed, watch = feed_with(spec(timeout="10m")), BackupPlanner()
     feed.accepted(c.BeginBackup("nightly", 1, 1020.0))
     run = row(feed).running
     assert run is not None
@@ -73,18 +73,18 @@ def test_a_backup_without_a_report_ends_after_its_timeout() -> None:
 
 
 def test_volumes_without_data_and_suspended_schedules_are_skipped() -> None:
-    feed, watch = feed_with(node_id=None), BackupWatch()
+    feed, watch = feed_with(node_id=None), BackupPlanner()
     (left_out,) = watch.plan(feed.state, 1020.0)
     assert isinstance(left_out, c.BeginBackup)
     assert "no data yet" in left_out.skip
     feed.accepted(left_out)
     assert watch.plan(feed.state, 1021.0) == []
     feed.accepted(c.UpdateBackupSchedule(spec(suspended=True)))
-    assert (watch.plan(feed.state, 9999.0), due_s(row(feed))) == ([], float("inf"))
+    assert (watch.plan(feed.state, 9999.0), compute_next_action_s(row(feed))) == ([], float("inf"))
 
 
 def test_a_schedule_says_that_its_volumes_node_was_removed() -> None:
-    feed, watch = feed_with(), BackupWatch()
+    feed, watch = feed_with(), BackupPlanner()
     feed.accepted(c.RemoveNode("n1", force=True))
     (left_out,) = watch.plan(feed.state, 1020.0)
     feed.accepted(left_out)
@@ -101,7 +101,7 @@ def feed_at_level(*specs: BackupSpec) -> Feed:
 
 
 def test_a_schedule_that_a_wrong_clock_has_advanced_comes_back() -> None:
-    feed, watch, rewinding, ahead_s = feed_at_level(spec()), BackupWatch(), ScheduleRewinder(), 365 * 86_400.0
+    feed, watch, rewinding, ahead_s = feed_at_level(spec()), BackupPlanner(), ScheduleRewinder(), 365 * 86_400.0
     feed.accepted(*watch.plan(feed.state, ahead_s), c.EndBackup("nightly", 1, stored="x"))
     assert (watch.plan(feed.state, 1200.0), rewinding.plan(feed.state, ahead_s - 30)) == ([], [])
     feed.accepted(*rewinding.plan(feed.state, 1100.0))
@@ -115,7 +115,7 @@ def test_a_rewind_covers_every_table_with_a_handled_time() -> None:
 
 
 def test_a_verification_waits_for_a_backup_and_its_failure_is_an_alert() -> None:
-    feed, watch = feed_at_level(spec(schedule="@yearly", verify_schedule="@hourly")), VerificationWatch()
+    feed, watch = feed_at_level(spec(schedule="@yearly", verify_schedule="@hourly")), VerificationPlanner()
     assert watch.plan(feed.state, 3600.0) == []
     feed.accepted(c.TriggerBackup("nightly"), c.EndBackup("nightly", 1, stored="x"))
     for hour, error in ((1, "x is damaged"), (2, "")):
@@ -127,7 +127,7 @@ def test_a_verification_waits_for_a_backup_and_its_failure_is_an_alert() -> None
 
 
 def test_an_immediate_first_backup_waits_for_the_app_and_runs_once() -> None:
-    feed, watch = Cluster(), BackupWatch()
+    feed, watch = Cluster(), BackupPlanner()
     feed.create()
     feed.settle()
     feed.accepted(c.DeployApp(making.spec("db", volumes=[VolumeMount("data", "/data")])))

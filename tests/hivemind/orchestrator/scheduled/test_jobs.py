@@ -225,11 +225,11 @@ def test_a_job_that_waits_too_long_for_a_dependency_raises_an_alert_and_runs_whe
     # A command that the leader planned before the deploy.
     feed.accepted(c.ScheduleRun("backup", 3600.0), c.ReleaseJob("backup"))
     assert (feed.state.list_runs("backup"), feed.state.jobs["backup"].released_for) == ([], "")
-    overdue_s = jobs.wake_s(feed.state, feed.state.jobs["backup"], 3700.0)
+    overdue_s = jobs.compute_next_check_s(feed.state, feed.state.jobs["backup"], 3700.0)
     (alert,) = jobs.plan(feed.state, ["backup"], overdue_s)
     assert "is overdue: its new version waits for db, which does not exist" in alert.alert.message
     feed.accepted(alert)
-    assert jobs.wake_s(feed.state, feed.state.jobs["backup"], overdue_s) == float("inf")
+    assert jobs.compute_next_check_s(feed.state, feed.state.jobs["backup"], overdue_s) == float("inf")
     feed.accepted(c.DeployApp(spec("db", 1)))
     start(feed)
     feed.accepted(*jobs.plan(feed.state, ["backup"], overdue_s))

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import compute_level
+from consensus.log.features import compute_required_level
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.side_container import SideContainer
@@ -127,4 +127,6 @@ def test_an_update_needs_no_spare_gpu(has_volume):
 )
 def test_older_nodes_are_sent_no_gpus(fields, level):
     side = SideContainer(name="side", image="busybox", **fields)
-    assert {compute_level(c.DeployApp(spec("web", **each))) for each in (fields, {"sidecars": [side]})} == {level}
+    assert {compute_required_level(c.DeployApp(spec("web", **each))) for each in (fields, {"sidecars": [side]})} == {
+        level
+    }

@@ -10,14 +10,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus.commands import Placement
-from consensus.model.affinity import affinity_labels, parse_affinity
+from consensus.model.affinity import make_affinity_labels, parse_affinity
 from consensus.model.node import Node, NodeStatus, Taint
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.workload import Toleration, has_untolerated_taint
 from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
-from hivemind.orchestrator.scheduler.capacity import Reserved
+from hivemind.orchestrator.scheduler.capacity import ReservedResources
 from hivemind.orchestrator.scheduler.demand import Demand
-from hivemind.orchestrator.scheduler.place import explain_all, place
+from hivemind.orchestrator.scheduler.place import place, place_with_explanations
 from hivemind.orchestrator.scheduler.score import draw
 from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot
 from tests.consensus.making import facts
@@ -38,7 +38,7 @@ class Reference:
     def __init__(self, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
         self.settings = snapshot.settings
-        nothing = Reserved()
+        nothing = ReservedResources()
         by_id = {n.id: snapshot.reserved.get(n.id, nothing) for n in snapshot.nodes}
         self.nodes = {n.id: n for n in snapshot.nodes}
         self.cpu = {i: found.cpu_millis for i, found in by_id.items()}
@@ -58,7 +58,7 @@ class Reference:
         return (
             n.schedulable
             and not has_untolerated_taint(n.taints, demand.tolerations, ("NoSchedule", "NoExecute"))
-            and all(term.holds(affinity_labels(n)) for term in parse_affinity(demand.node_affinity))
+            and all(term.holds(make_affinity_labels(n)) for term in parse_affinity(demand.node_affinity))
             and all(n.id in self.pinned.get(v, {n.id}) for v in demand.volumes)
             and demand.cpu_limit <= n.facts.cpu_cores
             and demand.memory_limit_bytes <= n.facts.memory_bytes
@@ -130,7 +130,7 @@ def check(snapshot: Snapshot, tasks: list[PendingTask]) -> list[Placement]:
         reference.follow(task, decision.node_id)
         assert bool(decision.message) is (decision.node_id is None)
     assert place(snapshot, tasks) == decisions
-    explained = explain_all(snapshot, tasks)
+    explained = place_with_explanations(snapshot, tasks)
     assert [one.placement for one in explained] == decisions
     assert all((one.score is None) is (one.placement.node_id is None) for one in explained)
     return decisions
@@ -183,7 +183,7 @@ def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
     drawn = draw(st.lists(nodes, max_size=7))
     named = [Node(**{**{f: getattr(n, f) for f in n.__struct_fields__}, "id": f"n{i}"}) for i, n in enumerate(drawn)]
     ids = [n.id for n in named]
-    reserved = st.builds(Reserved, *(st.integers(0, most) for most in (5000, 8 * GIB, 9, 5000)))
+    reserved = st.builds(ReservedResources, *(st.integers(0, most) for most in (5000, 8 * GIB, 9, 5000)))
     counts = st.dictionaries(st.sampled_from(ids), st.integers(1, 3)) if ids else st.just({})
     shares = st.dictionaries(st.sampled_from(ids), st.sampled_from([0.25, 0.5, 1.0])) if ids else st.just({})
     affinities = st.builds(AffinityMatch, met=shares, violated=shares, nearness=shares)
@@ -302,7 +302,7 @@ def test_each_strategy_fills_nodes_in_its_own_order() -> None:
 
 
 def test_best_fit_prefers_nodes_with_tasks() -> None:
-    reserved = {"n1": Reserved(1000, 0, 1, 1000)}
+    reserved = {"n1": ReservedResources(1000, 0, 1, 1000)}
     there = tuple(node(f"n{i}", cpu=2) for i in range(3))
     snapshot = Snapshot(nodes=there, reserved=reserved, settings=SchedulerSettings(strategy="BestFit"))
     assert [d.node_id for d in place(snapshot, [PendingTask("t", "a", Demand(cpu=0.5))])] == ["n1"]
@@ -313,7 +313,7 @@ def test_a_busy_node_comes_after_an_idle_one_and_affinity_attracts() -> None:
     (first,) = place(Snapshot(nodes=there, busy={"n1": 0.9, "n2": 0.5}), tasks_of(1))
     assert first.node_id == "n3"
     near = AffinityMatch(met={"n1": 1.0}, nearness={"n1": 1.0, "n2": 0.9})
-    (drawn,) = explain_all(
+    (drawn,) = place_with_explanations(
         Snapshot(nodes=there, busy={"n1": 0.5}, affinities={"app=x": near}),
         tasks_of(1, Demand(service_affinity="app=x")),
     )

@@ -65,7 +65,7 @@ async def test_backups_into_an_unfinished_copy_destroy_nothing(shop, tmp_path, a
     shutil.copytree(shop.folder, tmp_path / "original")
     for name in absent:
         shutil.rmtree(shop.folder / name)
-    await shop.repository.expect_point("shop", old[-1].id)
+    await shop.repository.record_expected_point("shop", old[-1].id)
     for hour in (1000, 2000):
         new = await shop.back_up(hour)
         findings = await shop.prune(hour, ONE if "points" in absent else PointRetention(last=4))
@@ -90,7 +90,7 @@ async def test_a_pin_outranks_a_recorded_failure_and_a_request(shop):
     assert list((await shop.prune(1000)).orphans) == [point.id]
     assert len(shop.list_data_packs()) == 2
     with pytest.raises(PointPinned):
-        await repository.remove_point(*await repository.find_unlisted())
+        await repository.remove_point(*await repository.find_orphans_and_damaged())
     with pytest.raises(ObjectLost, match=f"backup rm shop {point.id}"):
         await repository.list_all_points()
 
@@ -117,7 +117,7 @@ async def test_a_snapshot_that_a_person_has_tagged_stays_until_it_is_deleted(sho
     (key,) = (await shop.prune(1000)).orphans
     assert key in run_restic(shop.folder / "restic/shop", "snapshots", "--tag", "keep")
     assert len(shop.list_data_packs()) == 2
-    await shop.repository.remove_point(*await shop.repository.find_unlisted("shop"))
+    await shop.repository.remove_point(*await shop.repository.find_orphans_and_damaged("shop"))
     assert not (await shop.prune(1000)).orphans
     assert len(shop.list_data_packs()) == 1
 

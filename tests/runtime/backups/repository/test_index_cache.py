@@ -73,7 +73,7 @@ async def test_no_operation_loads_a_saved_index_file(site, monkeypatch):
     point = await site.back_up(site.node)
     await site.prune(site.node)
     await site.node.check_point(point)
-    await site.node.read_objects(point, await site.node.list_objects(point))
+    await site.node.verify_objects(point, await site.node.list_objects(point))
     assert await restore(site.node, point, site.home / "copy") == describe_tree(site.root)
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.model.backup_selection import make_filter
+from consensus.model.backup_selection import make_exclusion_filter
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
@@ -349,7 +349,7 @@ async def test_patterns_exclude_what_they_do_in_restic(repository, tmp_path, pat
         (root / folder).mkdir(parents=True, exist_ok=True)
         for name in ("x", "xy", "ax", "1.log", ".log", "keep.log", "1.LOG", "*", "#ü"):
             (root / folder / name).write_text(name)
-    await back_up(repository, "shop", {"data": root}, is_excluded=make_filter(patterns))
+    await back_up(repository, "shop", {"data": root}, is_excluded=make_exclusion_filter(patterns))
     folder = tmp_path / "repository/clusters/first/restic/shop"
     ours = run_restic(folder, "ls", "latest").splitlines()[1:]
     flags = [f"--exclude={re.sub('^(!?)/', lambda match: f'{match[1]}{root}/', each)}" for each in patterns]

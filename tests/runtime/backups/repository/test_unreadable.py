@@ -48,7 +48,7 @@ async def test_only_an_object_that_fails_alone_is_replaced(repository, point, pa
 
         s3.unreadable = {pack.name: fault}
         with pytest.raises(RepositoryDamaged, match=f"{pack.name} is unreadable .*{fault[4:]}"):
-            await remote.read_objects(point, [pack.name])
+            await remote.verify_objects(point, [pack.name])
         assert pack.name in (await remote.survey("shop", before_s=0)).damaged[point.id][0]
         await back_up(remote, "shop", {"data": tmp_path / "volume"})
         await remote.restore_files(point, point.volumes[0], tmp_path / "copy")

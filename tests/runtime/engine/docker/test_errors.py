@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.engine.docker.errors import translate_docker_errors, without_socket
+from runtime.engine.docker.errors import strip_socket_addresses, translate_docker_errors
 from runtime.engine.docker_api import DockerError
 from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, InvalidSpec
 
@@ -31,7 +31,9 @@ def test_an_engine_without_its_containerd_is_unavailable(status: int, message: s
 
 def test_all_attempts_to_pull_an_image_fail_for_the_same_reason() -> None:
     where = "dial tcp: lookup registry-1.docker.io on 10.0.0.1:53"
-    assert without_socket(f"{where}: read udp 10.0.0.2:4258->10.0.0.1:53: i/o timeout") == f"{where}: i/o timeout"
-    assert without_socket(f"{where}: read udp 10.0.0.2:4->10.0.0.1:53: read: connection refused") == (
+    assert (
+        strip_socket_addresses(f"{where}: read udp 10.0.0.2:4258->10.0.0.1:53: i/o timeout") == f"{where}: i/o timeout"
+    )
+    assert strip_socket_addresses(f"{where}: read udp 10.0.0.2:4->10.0.0.1:53: read: connection refused") == (
         f"{where}: connection refused"
     )

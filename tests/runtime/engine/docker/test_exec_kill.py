@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 import trio
 
-from runtime.engine.docker.exec_kill import MARKER_VARIABLE, SCRIPT, kill_marked
+from runtime.engine.docker.exec_kill import MARKER_VARIABLE, SCRIPT, kill_marked_processes
 
 
 class Command:
@@ -49,7 +49,7 @@ async def test_a_command_that_the_engine_starts_after_the_first_look_is_killed_t
 ) -> None:
     container = Container()
     late = Command([{"Running": True, "ExitCode": None}, {"Running": False, "ExitCode": 137}])
-    await kill_marked(cast("Any", container), cast("Any", late), "m")
+    await kill_marked_processes(cast("Any", container), cast("Any", late), "m")
     assert (container.killers, late.states) == (2, [])
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.model.image import ImageFound
 from runtime.engine.base import ContainerSpec
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.image_values import PresentImage, image_found, image_layers, present_image
+from runtime.engine.docker.image_values import PresentImage, image_layers, parse_present_image, parse_registry_lookup
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec
 from tests.support.addresses import refusing_server
@@ -52,8 +52,8 @@ _ID, _DIGEST, _OTHER = (f"sha256:{digit * 64}" for digit in "012")
 def test_images_that_are_not_from_the_registry(name: str, digests: set[str], of_registry: bool) -> None:
     """A local image that was tagged or loaded under a name has no digest in that name's repository."""
     pulled = {"Id": _ID, "RepoDigests": [f"nginx@{_DIGEST}", f"quay.io/team/web@{_OTHER}"]}
-    assert present_image(name, pulled) == PresentImage(frozenset(digests), of_registry)
-    assert present_image(name, {"Id": _ID, "RepoDigests": None}) == PresentImage(frozenset(), False)
+    assert parse_present_image(name, pulled) == PresentImage(frozenset(digests), of_registry)
+    assert parse_present_image(name, {"Id": _ID, "RepoDigests": None}) == PresentImage(frozenset(), False)
 
 
 _BUILT = {"Id": _DIGEST, "RepoDigests": [f"127.0.0.1:5000/web@{_DIGEST}"]}
@@ -71,7 +71,7 @@ _BUILT = {"Id": _DIGEST, "RepoDigests": [f"127.0.0.1:5000/web@{_DIGEST}"]}
 )
 def test_images_in_containerd(document: dict[str, Any], api: tuple[int, int], of_registry: bool | None) -> None:
     """Every image has a digest under its name, wherever it is from. Since API 1.53, the engine reports the origin."""
-    assert present_image("127.0.0.1:5000/web:1", document, api=api).of_registry is of_registry
+    assert parse_present_image("127.0.0.1:5000/web:1", document, api=api).of_registry is of_registry
 
 
 def test_layers_of_reproducible_images() -> None:
@@ -94,8 +94,8 @@ def test_architectures_of_an_image_in_a_registry() -> None:
         {"architecture": "arm", "os": "linux", "variant": "v7"},
     ]
     document = {"Descriptor": {"digest": "sha256:1"}, "Platforms": platforms}
-    assert image_found(document) == ImageFound("sha256:1", ["amd64", "arm", "arm64"])
-    assert image_found({"Descriptor": {"digest": "sha256:1"}, "Platforms": None}).architectures == []
+    assert parse_registry_lookup(document) == ImageFound("sha256:1", ["amd64", "arm", "arm64"])
+    assert parse_registry_lookup({"Descriptor": {"digest": "sha256:1"}, "Platforms": None}).architectures == []
 
 
 @pytest.mark.docker

@@ -11,7 +11,7 @@ import trio
 
 from runtime.engine.base import ContainerSpec, StoredImage
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.registry import digest_of
+from runtime.engine.docker.registry import fetch_registry_digest
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageInUse, ImageNotFound, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
@@ -66,9 +66,11 @@ async def test_a_private_image(docker: Docker, tmp_path: Path, tokens: bool) -> 
         found = await engine.look_up(image, login=logins.login)
         assert found is not None
         assert found.architectures == ["amd64"]
-        assert await digest_of(image, logins.login) == await digest_of(f"{image}@{found.digest}", logins.login)
-        assert await digest_of(image, logins.login) == found.digest
-        assert await digest_of(image) is None
+        assert await fetch_registry_digest(image, logins.login) == await fetch_registry_digest(
+            f"{image}@{found.digest}", logins.login
+        )
+        assert await fetch_registry_digest(image, logins.login) == found.digest
+        assert await fetch_registry_digest(image) is None
         shared: list[bool] = []
 
         async def share() -> None:

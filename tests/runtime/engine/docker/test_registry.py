@@ -8,7 +8,7 @@ from unittest.mock import patch
 import httpx2
 import pytest
 
-from runtime.engine.docker.registry import digest_of
+from runtime.engine.docker.registry import fetch_registry_digest
 
 DIGEST = f"sha256:{'1' * 64}"
 _CHALLENGE = 'Bearer realm="https://auth.test/token",service="registry.test",scope="repository:library/web:pull"'
@@ -42,4 +42,4 @@ def _refuses(request: httpx2.Request) -> httpx2.Response:
 async def test_a_tag(answer: object, digest: str | None) -> None:
     client = partial(httpx2.AsyncClient, transport=httpx2.MockTransport(answer))  # type: ignore[arg-type]
     with patch.object(httpx2, "AsyncClient", client):
-        assert await digest_of("web:1.27") == digest
+        assert await fetch_registry_digest("web:1.27") == digest

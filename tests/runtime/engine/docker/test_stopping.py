@@ -12,7 +12,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.task import Task
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
-from runtime.tasks.container_spec import Replica, container_spec
+from runtime.tasks.container_spec import ReplicaSettings, container_spec
 
 pytestmark = pytest.mark.docker
 
@@ -33,7 +33,7 @@ async def test_the_stop_signal_is_the_specs_or_else_the_images(
         engine = DockerEngine(docker)
         task = Task(id=mark, app=mark, slot=1, revision=1, generation=1, created_at_s=1.0)
         spec = AppSpec(name=mark, image=f"{mark}:1", command=["sh", "-c", SAY_WHICH], stop_signal=of_spec)
-        made = container_spec(Replica(task=task, spec=spec, cluster_id=mark, node_id="n1"), spec)
+        made = container_spec(ReplicaSettings(task=task, spec=spec, cluster_id=mark, node_id="n1"), spec)
         engine_id = await engine.create(made)
         try:
             await engine.start(engine_id)

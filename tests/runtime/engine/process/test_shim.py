@@ -22,8 +22,8 @@ def test_descendants_are_found_on_kernels_without_lists_of_children() -> None:
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as parent:
         assert parent.stdout is not None
         pids = [int(parent.stdout.readline()) for _ in range(9)]
-        found = shim.descendants_by_parents(parent.pid)
-        assert sorted(found) == sorted(shim.descendants(parent.pid))
+        found = shim.scan_for_descendants(parent.pid)
+        assert sorted(found) == sorted(shim.list_descendants(parent.pid))
         assert set(pids) < set(found)
         assert len(found) == 18
         shim.kill_all([parent.pid, *found])

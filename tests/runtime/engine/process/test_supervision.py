@@ -19,7 +19,7 @@ import trio
 from runtime.engine.base import ContainerPort, ContainerSpec, Mount
 from runtime.engine.errors import InvalidSpec, PathNotFound
 from runtime.engine.process.engine import ProcessEngine
-from runtime.engine.process.identity import ProcessIdentity, wait_ended
+from runtime.engine.process.identity import ProcessIdentity, wait_for_exit
 from runtime.engine.process.task_files import TaskFiles, TaskStart
 from tests.support.waiting import wait_until, wait_until_async
 
@@ -82,7 +82,7 @@ async def test_a_task_dies_with_its_shim(bench: Any, tmp_path: Path) -> None:
     state = await bench.engine.inspect(engine_id)
     assert (state.status, state.exit_code) == ("dead", 137)
     with trio.fail_after(60):
-        await wait_ended(start.main)
+        await wait_for_exit(start.main)
     await bench.engine.start(engine_id)
     assert (await bench.engine.inspect(engine_id)).status == "running"
 
@@ -132,7 +132,7 @@ async def test_a_reused_pid_is_not_mistaken(bench: Any, tmp_path: Path, bystande
         # The exit was caused by the reboot, not by the task.
         assert (found.status, found.interrupted) == (status, status == "exited")
         await bench.engine.stop(engine_id)
-        await wait_ended(identity)
+        await wait_for_exit(identity)
     assert process.poll() is None
 
 

@@ -15,12 +15,12 @@ from consensus.model.health_check import HealthCheck
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.service import GivenEndpoint, ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.network.dns.clients import Clients
-from runtime.network.dns.records import Forward, respond
+from runtime.network.dns.clients import ClientIdentifier
+from runtime.network.dns.records import ForwardUpstream, answer_query
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.upstream import Upstream
-from runtime.network.routes import service_routes
+from runtime.network.dns.upstream import UpstreamResolvers
+from runtime.network.routes import compute_service_routes
 from runtime.tasks.service_links import make_service_links
 from tests.consensus.making import spec
 from tests.runtime.network.named_cluster import STACK, NamedCluster
@@ -30,9 +30,9 @@ HEALTHY, STARTING, UNHEALTHY = Health.HEALTHY, Health.STARTING, Health.UNHEALTHY
 
 def look_up(cluster, name, source):
     """The addresses of each variant of the answer for the container at `source`; None if the name is unknown."""
-    clients, query = Clients(cluster.state), dns.message.make_query(name, "A").to_wire()
-    found = respond(cluster.state, frozenset(), query, tcp=True, client=clients.at(cluster.state, source))
-    if isinstance(found, Forward):
+    clients, query = ClientIdentifier(cluster.state), dns.message.make_query(name, "A").to_wire()
+    found = answer_query(cluster.state, frozenset(), query, tcp=True, client=clients.at(cluster.state, source))
+    if isinstance(found, ForwardUpstream):
         return None
     responses = (dns.message.from_wire(query[:2] + variant) for variant in found.variants)
     return [[record.address for rrset in response.answer for record in rrset] for response in responses]
@@ -122,7 +122,9 @@ async def test_the_resolver_gives_the_own_address_of_a_replica_to_no_other_clien
     dead, query = frozenset(), dns.message.make_query("db", "A").to_wire()
     resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=None)
     for source, expected in [(own, own), (client, cluster.get_virtual_ip("db"))] * 2:
-        response = dns.message.from_wire(query[:2] + resolver._answer(query, resolver._client_at(source), tcp=False))
+        response = dns.message.from_wire(
+            query[:2] + resolver._answer(query, resolver._identify_client(source), tcp=False)
+        )
         assert response.answer[0][0].address == expected
     assert resolver.counters.hits == 2
 
@@ -130,14 +132,14 @@ async def test_the_resolver_gives_the_own_address_of_a_replica_to_no_other_clien
 async def test_a_container_that_is_reported_late_is_not_denied_its_name(autojump_clock):
     """A report may take more than 2 s, as during an election. Names outside of the cluster do not wait."""
     cluster, dead, answers = NamedCluster(), frozenset(), {}
-    resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=Upstream(lambda: ResolvConf((), ())))
+    resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=UpstreamResolvers(lambda: ResolvConf((), ())))
     (task_id,) = cluster.accepted(c.DeployApp(spec("db", 1, namespace="shop", **STACK))).task_ids
     cluster.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
 
     async def ask(name):
         query = dns.message.make_query(name, "A").to_wire()
-        assert resolver._client_at("10.244.0.9") is None
-        wire = await resolver._complete_response(query, "10.244.0.9", None, tcp=False)
+        assert resolver._identify_client("10.244.0.9") is None
+        wire = await resolver._answer_or_forward(query, "10.244.0.9", None, tcp=False)
         answers[name] = [rrset[0].address for rrset in dns.message.from_wire(query[:2] + wire).answer]
 
     async with trio.open_nursery() as nursery:
@@ -167,7 +169,7 @@ def test_services_that_publish_unready_addresses_lead_to_all_replicas_that_run()
     both = cluster.deploy("pods", HEALTHY, STARTING, ports=app.ports, virtual_services=app.virtual_services)
     assert resolve(cluster, "peers", both[1]) == both
     assert resolve(cluster, "db", both[1]) == [cluster.get_virtual_ip("db")]
-    (route,) = service_routes(cluster.state, cluster.state.services["db"]).values()
+    (route,) = compute_service_routes(cluster.state, cluster.state.services["db"]).values()
     assert [backend.address for backend in route.backends] == both
     assert {name.partition("_")[0] for name in make_service_links(cluster.state, "default")} == {"DB"}
     cluster.retire(both[1])
@@ -185,7 +187,7 @@ def test_a_node_without_packet_rules_gets_the_replicas():
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY)
     addresses = cluster.deploy("api", HEALTHY, endpoint_mode="vip")
-    assert not Clients(cluster.state).alike
+    assert not ClientIdentifier(cluster.state).alike
     condition = NodeCondition(kind=ConditionKind.NO_ISOLATION, message="no nft", since_s=0.0)
     cluster.accepted(c.ReportConditions("n1", "b1", [condition]))
     assert resolve(cluster, "api", client) == addresses

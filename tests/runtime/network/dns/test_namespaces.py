@@ -13,13 +13,13 @@ from consensus.model.app_spec import Port
 from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.store.state import State
-from runtime.network.dns.clients import Client, Clients
-from runtime.network.dns.names import pointer, targets
-from runtime.network.dns.records import Answer, respond
+from runtime.network.dns.clients import Client, ClientIdentifier
+from runtime.network.dns.names import find_ptr_name, targets
+from runtime.network.dns.records import Answer, answer_query
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.upstream import Upstream
-from runtime.network.routes import ServiceAddress, service_routes
+from runtime.network.dns.upstream import UpstreamResolvers
+from runtime.network.routes import ServiceAddress, compute_service_routes
 from tests.consensus.making import Feed, facts, spec
 
 ADDRESSES = {("db", "default"): "10.244.0.2", ("db", "shop"): "10.244.0.3", ("cache", "default"): "10.244.0.4"}
@@ -66,11 +66,11 @@ def test_a_name_is_found_in_the_clients_own_namespace_first(
 
 @pytest.mark.parametrize("address", ["10.244.0.1", "10.244.0.0"])
 def test_a_node_is_not_taken_for_a_new_container_over_any_route(cluster: Feed, address: str) -> None:
-    assert Clients(cluster.state).at(cluster.state, address) == Client()
+    assert ClientIdentifier(cluster.state).at(cluster.state, address) == Client()
 
 
 def test_a_client_is_in_the_namespace_of_its_container(cluster: Feed) -> None:
-    clients = Clients(cluster.state)
+    clients = ClientIdentifier(cluster.state)
     assert not clients.alike
     for (_, namespace), address in ADDRESSES.items():
         found = clients.at(cluster.state, address)
@@ -83,7 +83,7 @@ def test_a_client_is_in_the_namespace_of_its_container(cluster: Feed) -> None:
 
 async def test_a_new_container_is_answered_when_its_namespace_is_known(cluster: Feed) -> None:
     """Its first question can come before the report of its address has been applied."""
-    resolver = Resolver(cluster.fsm, dead=frozenset, upstream=Upstream(lambda: ResolvConf((), ())))
+    resolver = Resolver(cluster.fsm, dead=frozenset, upstream=UpstreamResolvers(lambda: ResolvConf((), ())))
     outcome = cluster.accepted(c.DeployApp(replace(spec("web", 1), namespace="shop")))
     (task_id,) = outcome.task_ids  # type: ignore[union-attr]
     cluster.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
@@ -91,7 +91,7 @@ async def test_a_new_container_is_answered_when_its_namespace_is_known(cluster: 
     answers: list[bytes | None] = []
 
     async def ask() -> None:
-        answers.append(await resolver._complete_response(query, "10.244.0.9", None, tcp=False))
+        answers.append(await resolver._answer_or_forward(query, "10.244.0.9", None, tcp=False))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask)
@@ -122,7 +122,7 @@ class Rules:
 async def test_a_new_container_is_answered_when_the_packet_rules_know_it(cluster: Feed) -> None:
     """They drop the first packet of a container that they do not know, which is sent again after a second."""
     rules = Rules(cluster.state)
-    upstream = Upstream(lambda: ResolvConf((), ()))
+    upstream = UpstreamResolvers(lambda: ResolvConf((), ()))
     resolver = Resolver(cluster.fsm, dead=frozenset, upstream=upstream, filter_=rules)
     outcome = cluster.accepted(c.DeployApp(replace(spec("web", 1), namespace="shop")))
     (task_id,) = outcome.task_ids  # type: ignore[union-attr]
@@ -131,8 +131,8 @@ async def test_a_new_container_is_answered_when_the_packet_rules_know_it(cluster
     clients = []
 
     async def ask() -> None:
-        assert resolver._client_at("10.244.0.9") is None
-        clients.append(await resolver._new_client_at("10.244.0.9"))
+        assert resolver._identify_client("10.244.0.9") is None
+        clients.append(await resolver._wait_for_new_client("10.244.0.9"))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ask)
@@ -140,12 +140,12 @@ async def test_a_new_container_is_answered_when_the_packet_rules_know_it(cluster
         assert not clients
         rules.follow(cluster.state)
     assert clients[0].namespace == "shop"
-    assert resolver._client_at("10.244.0.3") is not None, "containers that the rules knew before"
+    assert resolver._identify_client("10.244.0.3") is not None, "containers that the rules knew before"
 
 
 def test_virtual_addresses_have_names_with_their_namespace(cluster: Feed) -> None:
     address = cluster.state.services["shop/db"].virtual_ip
-    assert pointer(cluster.state, frozenset(), address) == "vip.db.shop.local"
+    assert find_ptr_name(cluster.state, frozenset(), address) == "vip.db.shop.local"
     for name, namespace in (("vip.db.shop.local", "default"), ("vip.db", "shop")):
         found = targets(cluster.state, frozenset(), name, Client(namespace))
         assert found is not None
@@ -156,7 +156,7 @@ def test_answers_depend_on_the_clients_namespace(cluster: Feed) -> None:
     query = dns.message.make_query("db", "A")
     addresses = {}
     for namespace in ("default", "shop"):
-        encoded = respond(cluster.state, frozenset(), query.to_wire(), tcp=False, client=Client(namespace))
+        encoded = answer_query(cluster.state, frozenset(), query.to_wire(), tcp=False, client=Client(namespace))
         assert isinstance(encoded, Answer)
         response = dns.message.from_wire(query.to_wire()[:2] + encoded.variants[0])
         addresses[namespace] = response.answer[0][0].to_text()
@@ -176,7 +176,7 @@ def test_aliases_are_found_as_the_app_is(cluster: Feed) -> None:
         assert found is not None
         assert [target.address for target in found] == ["10.244.0.30"]
     assert not targets(state, frozenset(), "www", Client())
-    (route,) = service_routes(state, state.services["shop/www"])
+    (route,) = compute_service_routes(state, state.services["shop/www"])
     assert isinstance(route, ServiceAddress), "only the own service publishes the port"
     cluster.accepted(c.DeleteApp("shop/web"))
     assert "shop/www" not in cluster.state.services
@@ -213,7 +213,7 @@ def test_names_lead_only_to_services_that_the_client_may_connect_to(cluster: Fee
                 addresses[namespace, name] = address = f"10.244.0.{20 + len(addresses)}"
                 cluster.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
                 cluster.report(TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=address), task_id)
-    state, clients = cluster.state, Clients(cluster.state)
+    state, clients = cluster.state, ClientIdentifier(cluster.state)
 
     def found(asking: tuple[str, str], name: str) -> list[str] | None:
         client = clients.at(state, addresses[asking])

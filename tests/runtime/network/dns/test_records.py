@@ -16,7 +16,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health
 from consensus.queries.apps.hostnames import find_hostname
-from runtime.network.dns.records import Answer, Forward, respond
+from runtime.network.dns.records import Answer, ForwardUpstream, answer_query
 from tests.runtime.network.dns.cluster import Cluster
 
 
@@ -24,7 +24,7 @@ def ask(
     cluster: Cluster, name: str, rdtype: str = "A", *, dead: Set[str] = frozenset(), tcp: bool = True
 ) -> dns.message.Message:
     query = dns.message.make_query(name, rdtype)
-    encoded = respond(cluster.state, dead, query.to_wire(), tcp=tcp)
+    encoded = answer_query(cluster.state, dead, query.to_wire(), tcp=tcp)
     assert isinstance(encoded, Answer), encoded
     response = dns.message.from_wire(query.to_wire()[:2] + encoded.variants[0])
     assert query.is_response(response)
@@ -158,7 +158,10 @@ def test_a_missing_record_type_gets_an_empty_answer(name: str, rdtype: str) -> N
 def test_queries_for_other_names_are_forwarded(name: str, rdtype: str) -> None:
     cluster = Cluster()
     cluster.deploy("shop", 1)
-    assert respond(cluster.state, frozenset(), dns.message.make_query(name, rdtype).to_wire(), tcp=False) == Forward()
+    assert (
+        answer_query(cluster.state, frozenset(), dns.message.make_query(name, rdtype).to_wire(), tcp=False)
+        == ForwardUpstream()
+    )
 
 
 def test_answers_contain_only_endpoints_that_take_traffic() -> None:
@@ -201,7 +204,7 @@ def test_a_truncated_answer_has_the_addresses_that_fit_and_its_variants_have_all
         (dns.message.make_query("shop", "A", use_edns=0, payload=4096), 1232, 74),
         (dns.message.make_query("shop", "TXT"), 512, 4),
     ):
-        found = respond(cluster.state, frozenset(), query.to_wire(), tcp=False)
+        found = answer_query(cluster.state, frozenset(), query.to_wire(), tcp=False)
         assert isinstance(found, Answer)
         named = set()
         for variant in found.variants:
@@ -227,7 +230,7 @@ def test_each_endpoint_is_first_in_one_variant() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 3)
     query = dns.message.make_query("shop", "A").to_wire()
-    found = respond(cluster.state, frozenset(), query, tcp=False)
+    found = answer_query(cluster.state, frozenset(), query, tcp=False)
     assert isinstance(found, Answer)
     firsts = [dns.message.from_wire(b"\0\0" + variant).answer[0][0].to_text() for variant in found.variants]
     assert sorted(firsts) == ["10.244.0.2", "10.244.0.3", "10.244.1.2"]
@@ -239,14 +242,14 @@ def test_a_malformed_query_gets_an_error_or_no_answer() -> None:
     whole = query.to_wire()
 
     def rcode(wire: bytes) -> int:
-        found = respond(cluster.state, frozenset(), wire, tcp=False)
+        found = answer_query(cluster.state, frozenset(), wire, tcp=False)
         assert isinstance(found, Answer)
         response = dns.message.from_wire(wire[:2] + found.variants[0])
         assert bool(response.question) == (response.rcode() != dns.rcode.FORMERR), "C libraries ignore it otherwise"
         return response.rcode()
 
-    assert respond(cluster.state, frozenset(), whole[:11], tcp=False) is None
-    assert respond(cluster.state, frozenset(), b"\0\0\x80" + whole[3:], tcp=False) is None
+    assert answer_query(cluster.state, frozenset(), whole[:11], tcp=False) is None
+    assert answer_query(cluster.state, frozenset(), b"\0\0\x80" + whole[3:], tcp=False) is None
     assert rcode(whole[:-1]) == dns.rcode.FORMERR
     assert rcode(whole[:4] + b"\0\0" + whole[6:12]) == dns.rcode.FORMERR
     query.set_opcode(dns.opcode.STATUS)

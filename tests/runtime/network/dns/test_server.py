@@ -15,11 +15,11 @@ import trio
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from runtime.network.dns.cache import ForwardedResponses
+from runtime.network.dns.cache import ForwardedResponseCache
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.ttl import aged, ttls
-from runtime.network.dns.upstream import Timeouts, Upstream
+from runtime.network.dns.ttl import lower_ttls, ttls
+from runtime.network.dns.upstream import Timeouts, UpstreamResolvers
 from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.dns.upstreams import FakeResolver, running
 from tests.support.addresses import free_port
@@ -34,7 +34,7 @@ async def serving(cluster: Cluster, *search: str) -> AsyncIterator[tuple[Resolve
     upstream = FakeResolver({"example.com": "198.51.100.7", "shop.example": "198.51.100.7"})
     async with running(upstream) as (servers, upstream_port), trio.open_nursery() as nursery:
         conf = ResolvConf(tuple(servers), search)
-        asked = Upstream(lambda: conf, port=upstream_port, timeouts=Timeouts(server_s=0.5, total_s=1))
+        asked = UpstreamResolvers(lambda: conf, port=upstream_port, timeouts=Timeouts(server_s=0.5, total_s=1))
         resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=asked)
 
         async def serve(task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED) -> None:
@@ -170,7 +170,7 @@ async def test_that_a_possible_cluster_name_does_not_exist_is_cached_for_seconds
 def test_the_ttls_of_cached_answers_count_down() -> None:
     response = dns.message.make_response(dns.message.make_query("example.com", "A"))
     response.answer.append(dns.rrset.from_text("example.com.", 60, "IN", "A", "198.51.100.7"))
-    kept = ForwardedResponses()
+    kept = ForwardedResponseCache()
     kept.put(b"question", response.to_wire(), 100.0)
     for now_s, ttl_s in ((100.0, 60), (120.5, 40), (159.9, 1)):
         found = kept.get(b"question", now_s)
@@ -230,7 +230,7 @@ def test_ttls_are_found_and_lowered_in_the_encoded_message() -> None:
     wire = response.to_wire()
     found = ttls(wire)
     assert [seconds for _, seconds in found] == [60, 30, 30]
-    older = dns.message.from_wire(aged(wire, found, 40))
+    older = dns.message.from_wire(lower_ttls(wire, found, 40))
     assert [rrset.ttl for rrset in older.answer] == [20, 0]
     for cut in range(len(wire)):
         with pytest.raises(ValueError, match="cut off"):

@@ -11,7 +11,7 @@ from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
 from runtime.network.dns.sockets import ResolverSockets
 from runtime.network.dns.standby_keeper import StandbyController
-from runtime.network.dns.upstream import Upstream
+from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.network.overlay.plan import OverlayPlan
 from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.overlay.fakes import plan_of
@@ -31,7 +31,7 @@ async def test_containers_get_this_nodes_resolver_unless_its_port_is_taken(
     fsm, overlay, folder = Cluster().fsm, FakeOverlay(), tmp_path_factory.mktemp("dns")
     overlay.plan = plan = replace(overlay.plan, subnet="127.0.55.0/24")
     own, other = "127.0.55.1", "10.244.1.1"
-    resolver = Resolver(fsm, dead=frozenset, upstream=Upstream(ResolvConf))
+    resolver = Resolver(fsm, dead=frozenset, upstream=UpstreamResolvers(ResolvConf))
     standby = StandbyController(fsm, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
     with ResolverSockets.bind(own, 0) as taken:
         names = NameService(resolver, standby, trio.sleep_forever, port=taken.address[1])

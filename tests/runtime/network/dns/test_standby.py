@@ -26,8 +26,8 @@ from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.service import NameService
 from runtime.network.dns.sockets import MAX_PENDING, PendingQueries, ResolverSockets
-from runtime.network.dns.standby_keeper import StandbyController, end_standby, find_predecessor
-from runtime.network.dns.upstream import Upstream
+from runtime.network.dns.standby_keeper import StandbyController, connect_to_standby, end_standby
+from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.supervision.error_boundary import current_component
 from runtime.supervision.failures import Failures
 from tests.runtime.network.dns.cluster import Cluster
@@ -56,7 +56,7 @@ class Node:
     @asynccontextmanager
     async def daemon(self, fsm: StateMachine, *, cluster_id: str = "c1") -> AsyncIterator[NameService]:
         self.failures = Failures()
-        self.resolver = Resolver(fsm, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf))
+        self.resolver = Resolver(fsm, dead=lambda: _NOBODY, upstream=UpstreamResolvers(ResolvConf))
         keeper = StandbyController(
             fsm, cluster_id=cluster_id, node_id="n1", dead=lambda: _NOBODY, identity=self.identity, path=self.path
         )
@@ -64,7 +64,7 @@ class Node:
         overlay.plan = replace(overlay.plan, subnet="127.0.54.0/24")
 
         async def run() -> None:
-            current_component.set(self.failures.open_component("dns"))
+            current_component.set(self.failures.make_component_sink("dns"))
             await names.run(overlay)
 
         async with trio.open_nursery() as nursery:
@@ -76,7 +76,7 @@ class Node:
         """Waits until there is exactly one standby, and it has the machine's state."""
 
         async def ready() -> psutil.Process | None:
-            found, processes = await find_predecessor(self.path), processes_of(self.folder)
+            found, processes = await connect_to_standby(self.path), processes_of(self.folder)
             if found is None:
                 return None
             found.close()
@@ -187,7 +187,7 @@ async def test_a_standby_that_dies_or_hangs_is_reported_and_replaced(
 
     third.suspend()
     monkeypatch.setattr(standby_keeper, "_GREETING_TIMEOUT_S", 0.1)
-    assert await find_predecessor(node.path) is None
+    assert await connect_to_standby(node.path) is None
     ResolverSockets.bind(_HOST, node.port).close()
 
 
@@ -237,7 +237,7 @@ async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Nod
 async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
     slow, query = FakeResolver({"example.com": "198.51.100.7"}, "silent"), dns.message.make_query("example.com", "A")
     async with running(slow) as (servers, port):
-        upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port)
+        upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port)
         resolver = Resolver(Cluster().fsm, dead=lambda: _NOBODY, upstream=upstream)
         with (
             ResolverSockets.bind(_HOST, 0) as sockets,
@@ -260,11 +260,11 @@ async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
 async def test_a_container_that_the_last_records_lack_learns_no_names_of_others() -> None:
     feed = test_isolation.cluster()
     test_isolation.run(feed, "db", "10.244.0.2", networks=["back"])
-    resolver = Resolver(feed.fsm, dead=lambda: _NOBODY, upstream=Upstream(ResolvConf), refuses_unknown=True)
+    resolver = Resolver(feed.fsm, dead=lambda: _NOBODY, upstream=UpstreamResolvers(ResolvConf), refuses_unknown=True)
     query = dns.message.make_query("db", "A").to_wire()
-    answer = await resolver._complete_response(query, "10.244.0.9", resolver._client_at("10.244.0.9"), tcp=False)
+    answer = await resolver._answer_or_forward(query, "10.244.0.9", resolver._identify_client("10.244.0.9"), tcp=False)
     assert dns.message.from_wire(query[:2] + answer).rcode() == dns.rcode.SERVFAIL
-    assert await resolver._complete_response(query[:14], "10.244.0.9", None, tcp=False) is None
+    assert await resolver._answer_or_forward(query[:14], "10.244.0.9", None, tcp=False) is None
 
 
 def test_pending_queries_are_limited_and_an_oversized_one_spills_into_no_other() -> None:

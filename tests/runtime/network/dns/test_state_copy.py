@@ -19,7 +19,7 @@ from consensus.model.tenant import Tenant
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 from runtime.network.dns import records, state_copy
-from runtime.network.dns.clients import Clients
+from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.dns.state_copy import ROW_TYPES, StateCopy
 from tests.runtime.network.nft.test_isolation import APPS, TENANTS, cluster, run
 
@@ -34,9 +34,9 @@ def _answers(state: State, like: State) -> list[object]:
         bare = app.name.rpartition("/")[2]
         names += [bare, f"{bare}.{app.spec.namespace}", f"1.{bare}", f"vip.{bare}"]
     queries = [dns.message.make_query(name, "ANY", id=1).to_wire() for name in names]
-    clients = {Clients(state).at(state, address) for address in addresses}
+    clients = {ClientIdentifier(state).at(state, address) for address in addresses}
     return [
-        (client, records.respond(state, _NOBODY, query, tcp=False, client=client))
+        (client, records.answer_query(state, _NOBODY, query, tcp=False, client=client))
         for client in sorted(filter(None, clients), key=lambda client: client.key)
         for query in queries
     ]
@@ -53,7 +53,7 @@ def test_a_copy_that_follows_the_writes_answers_like_the_state(apps: Any, tenant
             copy.apply(update)
 
     send(state_copy.list_keys(feed.state))
-    feed.fsm.on_write(lambda written: send(key for key in written if key[0] in ROW_TYPES))
+    feed.fsm.add_write_listener(lambda written: send(key for key in written if key[0] in ROW_TYPES))
     for name, level in tenants.items():
         about = {"owner_id": "u1", "namespaces": [name], "isolation_level": level}
         feed.accepted(c.CreateTenant(Tenant(id=name, name=name, created_at_s=1.0, updated_at_s=1.0, **about)))

@@ -11,14 +11,14 @@ import pytest
 import trio
 
 from runtime.network.dns import resolv_conf
-from runtime.network.dns.resolv_conf import ResolvConf, parsed
-from runtime.network.dns.upstream import NoAnswer, NoResolver, Timeouts, Upstream
+from runtime.network.dns.resolv_conf import ResolvConf, parse_resolv_conf
+from runtime.network.dns.upstream import NoAnswer, NoResolver, Timeouts, UpstreamResolvers
 from tests.runtime.network.dns.upstreams import NOBODY, FakeResolver, running
 
 SHORT = Timeouts(server_s=0.5, total_s=5)
 
 
-async def ask(upstream: Upstream, name: str, rdtype: str = "A") -> dns.message.Message:
+async def ask(upstream: UpstreamResolvers, name: str, rdtype: str = "A") -> dns.message.Message:
     query = dns.message.make_query(name, rdtype)
     response = dns.message.from_wire(await upstream.ask(query.to_wire(), tcp=False))
     assert query.is_response(response)
@@ -35,7 +35,7 @@ async def test_where_a_resolver_fails_the_next_one_is_asked(behavior: str) -> No
     """As in glibc (res_send): only an answer with records and NXDOMAIN are final."""
     first, second = FakeResolver(behavior=behavior), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
-        upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
+        upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
         assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
         assert (await ask(upstream, "none.example")).rcode() == dns.rcode.NXDOMAIN
     assert first.asked[:1] == ["www.example"]
@@ -44,9 +44,9 @@ async def test_where_a_resolver_fails_the_next_one_is_asked(behavior: str) -> No
 async def test_where_no_resolver_listens_the_next_one_is_asked_and_nxdomain_is_final() -> None:
     first, second = FakeResolver(), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
-        upstream = Upstream(lambda: ResolvConf((NOBODY, servers[1])), port=port, timeouts=SHORT)
+        upstream = UpstreamResolvers(lambda: ResolvConf((NOBODY, servers[1])), port=port, timeouts=SHORT)
         assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
-        upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
+        upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
         assert (await ask(upstream, "www.example")).rcode() == dns.rcode.NXDOMAIN
 
 
@@ -54,7 +54,9 @@ async def test_where_no_resolver_listens_the_next_one_is_asked_and_nxdomain_is_f
 async def test_a_silent_resolver_delays_one_query_and_not_each() -> None:
     first, second = FakeResolver(behavior="silent"), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
-        upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port, timeouts=Timeouts(server_s=1, total_s=5))
+        upstream = UpstreamResolvers(
+            lambda: ResolvConf(tuple(servers)), port=port, timeouts=Timeouts(server_s=1, total_s=5)
+        )
         times = []
         for _ in range(3):
             began = trio.current_time()
@@ -71,7 +73,7 @@ async def test_a_name_that_no_resolver_answers_does_not_make_them_count_as_silen
     internal.ignored = public.ignored = {"broken.example"}
     async with running(internal, public) as (servers, port):
         timeouts = Timeouts(server_s=0.5, total_s=1.2, outage_s=0)
-        upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port, timeouts=timeouts)
+        upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=timeouts)
         assert texts(await ask(upstream, "dc1.corp.example")) == ["192.0.2.1"]
         with pytest.raises(NoAnswer):
             await ask(upstream, "broken.example")
@@ -84,7 +86,9 @@ async def test_while_all_resolvers_are_silent_queries_fail_fast_until_one_answer
     """On a machine without a network, containers still ask for the names of apps that are not deployed yet."""
     resolver = FakeResolver({"www.example": "198.51.100.7"}, behavior="silent")
     async with running(resolver) as (servers, port):
-        upstream = Upstream(lambda: ResolvConf(tuple(servers)), port=port, timeouts=Timeouts(server_s=0.5, total_s=2))
+        upstream = UpstreamResolvers(
+            lambda: ResolvConf(tuple(servers)), port=port, timeouts=Timeouts(server_s=0.5, total_s=2)
+        )
         times = []
         for _ in range(3):
             began = trio.current_time()
@@ -100,8 +104,10 @@ async def test_where_all_resolvers_fail_the_answer_is_an_error_and_not_nxdomain(
     failing, refusing = FakeResolver(behavior="SERVFAIL"), FakeResolver(behavior="REFUSED")
     async with running(failing, refusing) as (servers, port):
 
-        def upstream(*asked: str) -> Upstream:
-            return Upstream(lambda: ResolvConf(asked), port=port, timeouts=Timeouts(server_s=0.05, total_s=0.3))
+        def upstream(*asked: str) -> UpstreamResolvers:
+            return UpstreamResolvers(
+                lambda: ResolvConf(asked), port=port, timeouts=Timeouts(server_s=0.05, total_s=0.3)
+            )
 
         assert (await ask(upstream(*reversed(servers)), "www.example")).rcode() == dns.rcode.SERVFAIL
         assert (await ask(upstream(servers[1]), "www.example")).rcode() == dns.rcode.REFUSED
@@ -116,7 +122,7 @@ async def test_short_names_are_looked_up_in_the_search_domains() -> None:
     resolver = FakeResolver(hosts)
     async with running(resolver) as (servers, port):
         conf = ResolvConf(tuple(servers), ("lab.example", "corp.example"))
-        upstream = Upstream(lambda: conf, port=port, timeouts=SHORT)
+        upstream = UpstreamResolvers(lambda: conf, port=port, timeouts=SHORT)
         response = await ask(upstream, "DC1")
         assert texts(response) == ["DC1.corp.example.", "192.0.2.1"]
         assert [rrset.ttl for rrset in response.answer] == [60, 60]
@@ -136,7 +142,7 @@ async def test_short_names_are_looked_up_in_the_search_domains() -> None:
 async def test_malformed_and_large_answers_for_expanded_names() -> None:
     resolver = FakeResolver({"dc1.corp.example": "192.0.2.1"})
     async with running(resolver) as (servers, port):
-        upstream = Upstream(lambda: ResolvConf(tuple(servers), ("corp.example",)), port=port, timeouts=SHORT)
+        upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers), ("corp.example",)), port=port, timeouts=SHORT)
         resolver.behavior = "cut off"
         assert (await ask(upstream, "dc1")).rcode() == dns.rcode.SERVFAIL
         resolver.behavior = "large"
@@ -158,9 +164,11 @@ nameserver fe80::1%eth0
 nameserver 192.0.2..7
 nameserver
 """
-    found = parsed(text)
+    found = parse_resolv_conf(text)
     assert found == ResolvConf(("10.244.0.1", "192.0.2.1", "fe80::1%eth0"), ("corp.example", "lab.example"), 2)
-    assert parsed("search .\noptions ndots:99\n") == ResolvConf(ndots=15), "systemd-resolved writes it for no domain"
+    assert parse_resolv_conf("search .\noptions ndots:99\n") == ResolvConf(ndots=15), (
+        "systemd-resolved writes it for no domain"
+    )
 
     monkeypatch.setattr(resolv_conf, "PATH", tmp_path / "resolv.conf")
     assert resolv_conf.read(lambda _: False) == ResolvConf()

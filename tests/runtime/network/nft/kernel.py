@@ -12,9 +12,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
-from runtime.network.namespaces import in_new_network
+from runtime.network.namespaces import run_in_new_netns
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.ruleset import changes, replace_table
+from runtime.network.nft.ruleset import diff_rulesets, replace_table
 from runtime.supervision.error_boundary import current_component
 from tests.runtime.network.nft.test_large_rulesets import apply
 
@@ -99,7 +99,7 @@ class Wiring:
                 )
                 self._open_sockets(socket.AF_INET6, to_ipv6(address), stack)
 
-        in_new_network(set_up)
+        run_in_new_netns(set_up)
         link = f"dev h{number}"
         _run_ip(f"link set {link} up", f"route add {address} {link}", f"neighbour add {address} lladdr {mac} {link}")
         if self._ipv6:
@@ -141,7 +141,9 @@ class Wiring:
         if whole or not self._in_kernel:
             commands = [command for ruleset in wanted for command in replace_table(ruleset)]
         else:
-            commands = [command for pair in zip(self._in_kernel, wanted, strict=True) for command in changes(*pair)]
+            commands = [
+                command for pair in zip(self._in_kernel, wanted, strict=True) for command in diff_rulesets(*pair)
+            ]
         self._in_kernel = []
         if commands:
             apply(commands)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.published_port import PublishedPort
-from runtime.network.namespaces import in_new_network
+from runtime.network.namespaces import run_in_new_netns
 from runtime.network.nft import conntrack
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import replace_table
@@ -50,7 +50,7 @@ def _connect(stack: ExitStack, link: str, address: str, gateway: str, kind: sock
         _run_ip(pair, *own, pass_fds=(node,))
         return socket.socket(socket.AF_INET6, kind)
 
-    opened = stack.enter_context(in_new_network(make))
+    opened = stack.enter_context(run_in_new_netns(make))
     # Forwarded packets need a link-local address for their neighbour solicitations, and one that is usable at once.
     addresses = (f"address add {each}/64 dev {link} nodad" for each in (gateway, "fe80::1"))
     _run_ip(*addresses, f"link set {link} up")
@@ -61,7 +61,7 @@ def _apply(feed: Feed, compiler: RulesetCompiler, taken: frozenset[PublishedPort
     compiler.update(feed.state, {"dns"}, {}, taken)
     rules = json.dumps({"nftables": replace_table(compiler.ruleset6)})
     subprocess.run(["nft", "-j", "-f", "-"], input=rules, text=True, check=True)
-    conntrack.delete_stale6(compiler.take_changed_udp6(), "fd12::/64")
+    conntrack.delete_stale_udp6_entries(compiler.take_changed_udp6(), "fd12::/64")
 
 
 @pytest.mark.parametrize(("count", "address", "strategy"), [(1, None, "round-robin"), (40, NODE, "ip-hash")])

@@ -18,10 +18,10 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort
 from consensus.model.task import TaskState, TaskStatus
 from runtime.network.nft import encoding, match, netlink
-from runtime.network.nft.balance import ADDRESSES, PORTS, LocalOverlay, kernel_can_balance, turns
+from runtime.network.nft.balance import ADDRESSES, PORTS, LocalOverlay, compute_round_robin_cycle, kernel_can_balance
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.errors import NftError
-from runtime.network.nft.ruleset import TABLE, Command, Ruleset, changes, replace_table
+from runtime.network.nft.ruleset import TABLE, Command, Ruleset, diff_rulesets, replace_table
 from runtime.network.overlay.ranges import OwnNetwork
 from runtime.network.routes import Backend, BalancingPolicy, Route, ServiceAddress
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, policy, serve
@@ -45,7 +45,7 @@ def route(weights: tuple[int, ...], **policy_fields: object) -> Route:
 @given(st.lists(st.integers(0, 60), min_size=1, max_size=8).filter(any))
 @settings(deadline=None)
 def test_a_round_has_each_backend_in_proportion_to_its_weight(weights: list[int]) -> None:
-    found = Counter(backend.task_id for backend in turns(route(tuple(weights)), OVERLAY))
+    found = Counter(backend.task_id for backend in compute_round_robin_cycle(route(tuple(weights)), OVERLAY))
     total = sum(weights)
     for i, weight in enumerate(weights):
         share = found.get(f"t{i}", 0) / sum(found.values())
@@ -53,8 +53,8 @@ def test_a_round_has_each_backend_in_proportion_to_its_weight(weights: list[int]
 
 
 def test_preferred_local_backends_are_the_only_ones_if_there_are_any() -> None:
-    assert {b.node_id for b in turns(route((1, 1), prefer_local=True), OVERLAY)} == {"n1"}
-    assert {b.node_id for b in turns(route((0, 1), prefer_local=True), OVERLAY)} == {"n2"}
+    assert {b.node_id for b in compute_round_robin_cycle(route((1, 1), prefer_local=True), OVERLAY)} == {"n1"}
+    assert {b.node_id for b in compute_round_robin_cycle(route((0, 1), prefer_local=True), OVERLAY)} == {"n2"}
 
 
 def test_which_policies_and_backends_the_kernel_supports() -> None:
@@ -103,10 +103,10 @@ def test_a_removed_backend_changes_one_chain_per_frontend_and_nothing_else() -> 
     feed.accepted(c.RemoveTasks([feed.tasks("web")[1].id]))
     after = compiler.update(feed.state, {"web"}, {})
     assert after is not None
-    assert sorted(summaries(changes(before, after))) == sorted(
+    assert sorted(summaries(diff_rulesets(before, after))) == sorted(
         [f"flush chain {chain}", f"add rule {chain}", "flush chain published_tcp_8080", "add rule published_tcp_8080"]
     )
-    assert changes(after, after) == []
+    assert diff_rulesets(after, after) == []
     again = RulesetCompiler("n1").update(feed.state, set(feed.state.apps), {})
     assert again == after
 
@@ -205,10 +205,10 @@ def _apply_by_nft(commands: list[Command]) -> None:
 
 def _apply_by_netlink(commands: list[Command]) -> bool:
     """Returns False if `encoding` does not support the commands."""
-    transaction = encoding.transaction(commands)
+    transaction = encoding.encode_transaction(commands)
     if transaction is None:
         return False
-    netlink.change(transaction)
+    netlink.apply_transaction(transaction)
     return True
 
 
@@ -250,7 +250,7 @@ def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_ne
         assert first is not None
         wanted = (first, compiler.ruleset6)
         for old, new in zip(known or (None, None), wanted, strict=True):
-            commands = replace_table(new) if old is None else changes(old, new)
+            commands = replace_table(new) if old is None else diff_rulesets(old, new)
             if _apply_by_netlink(commands):
                 by_netlink += 1
             else:
@@ -342,15 +342,15 @@ def test_a_rejected_transaction_changes_nothing(own_network: None) -> None:
 def test_unsupported_commands_are_left_to_nft() -> None:
     table = {"family": "ip", "table": TABLE}
     supported: Command = {"flush": {"chain": {**table, "name": "a"}}}
-    assert encoding.transaction([supported]) is not None
-    assert encoding.transaction([]) is None
+    assert encoding.encode_transaction([supported]) is not None
+    assert encoding.encode_transaction([]) is None
     unsupported: list[Command] = [
         {"add": {"chain": {**table, "name": "a", "type": "nat", "hook": "output", "prio": 0, "policy": "accept"}}},
         {"add": {"element": {**table, "name": "a", "elem": [{"prefix": {"addr": "10.0.0.0", "len": 8}}]}}},
         {"add": {"rule": {**table, "chain": "a", "expr": [{"accept": None}]}}},
         {"flush": {"set": {**table, "name": "a"}}},
     ]
-    assert [encoding.transaction([supported, command]) for command in unsupported] == [None] * 4
+    assert [encoding.encode_transaction([supported, command]) for command in unsupported] == [None] * 4
 
 
 @pytest.mark.parametrize("is_seen_away", [True, False])

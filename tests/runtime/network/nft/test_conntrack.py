@@ -71,7 +71,7 @@ def _apply(feed: Feed, compiler: RulesetCompiler) -> int:
     subprocess.run(["nft", "-j", "-f", "-"], input=rules, text=True, check=True)
     overlay, frontends = compiler.take_changed_udp()
     assert overlay is not None
-    return conntrack.delete_stale(frontends, overlay, compiler.take_opened_udp())
+    return conntrack.delete_stale_udp_entries(frontends, overlay, compiler.take_opened_udp())
 
 
 @pytest.mark.parametrize("restarted", [False, True])
@@ -201,8 +201,8 @@ def test_only_the_closed_translated_connections_of_a_stopping_backend_are_delete
         accepted = stack.enter_context(servers[frontend, 1].accept()[0])
 
         wait_until(lambda: Path("/proc/thread-self/net/nf_conntrack").read_text().count("TIME_WAIT") == 3, 60, "closed")
-        assert conntrack.delete_closed(leaving) == 1
-        assert conntrack.delete_closed(leaving) == 0
+        assert conntrack.delete_closed_tcp_flows(leaving) == 1
+        assert conntrack.delete_closed_tcp_flows(leaving) == 0
         accepted.sendall(b"!")
         assert client.recv(1) == b"!"
-        assert conntrack.delete_closed(staying) == 1
+        assert conntrack.delete_closed_tcp_flows(staying) == 1

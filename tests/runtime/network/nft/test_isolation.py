@@ -15,7 +15,7 @@ from consensus.model.network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.ruleset import Ruleset, changes
+from runtime.network.nft.ruleset import Ruleset, diff_rulesets
 from tests.consensus.making import Feed, facts, spec
 
 NETWORKS = st.lists(st.sampled_from(["front", "back", "shared"]), unique=True, max_size=3)
@@ -91,7 +91,9 @@ def test_a_restarted_container_changes_elements_only() -> None:
         feed.report(reported, task.id)
         after = compiler.update(feed.state, {"db"}, {})
         assert after is not None
-        kinds = {kind for command in changes(before, after) for described in command.values() for kind in described}
+        kinds = {
+            kind for command in diff_rulesets(before, after) for described in command.values() for kind in described
+        }
         assert "set" not in kinds
         assert kinds <= {"element", "chain", "rule"}
 

@@ -16,13 +16,19 @@ from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.network.netlink_messages import HEADER, AttributeTooLong, attribute, attributes, messages
+from runtime.network.netlink_messages import (
+    HEADER,
+    AttributeTooLong,
+    encode_attribute,
+    parse_attributes,
+    parse_messages,
+)
 from runtime.network.nft import conntrack, encoding
-from runtime.network.nft.balance import PORTS, backend_chain
+from runtime.network.nft.balance import PORTS, make_backend_chain
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.nft import change_or_write_script
-from runtime.network.nft.ruleset import Chain, NamedSet, Ruleset, changes, replace_table
-from runtime.network.routes import Backend, BalancingPolicy, Route, service_routes
+from runtime.network.nft.nft import apply_or_render_script
+from runtime.network.nft.ruleset import Chain, NamedSet, Ruleset, diff_rulesets, replace_table
+from runtime.network.routes import Backend, BalancingPolicy, Route, compute_service_routes
 from tests.consensus.making import Feed, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster
 from tests.runtime.network.nft.test_compiler import OVERLAY
@@ -46,24 +52,26 @@ def test_a_transaction_is_well_formed_or_left_to_nft(
         tuple(Backend(f"t{i}", "n1", 1, f"10.244.0.{i}", 1) for i in range(backends)),
         (1,) * backends,
     )
-    chain: Chain | None = backend_chain(PublishedPort(1, "udp"), route, OVERLAY)
+    chain: Chain | None = make_backend_chain(PublishedPort(1, "udp"), route, OVERLAY)
     keys = {("udp", number): "c" * name_length for number in range(elements)}
     empty = Ruleset({PORTS: NamedSet(type=("inet_proto", "inet_service"), verdicts=True)})
     full = Ruleset(
         {PORTS: NamedSet(type=("inet_proto", "inet_service"), elements=keys, verdicts=True)},
         {f"c{i}": chain for i in range(chains)},
     )
-    encoded = encoding.transaction(changes(full, empty) if removes else changes(empty, full))
+    encoded = encoding.encode_transaction(diff_rulesets(full, empty) if removes else diff_rulesets(empty, full))
     if encoded is not None:
-        bodies = [body for _, body in messages(encoded)]
+        bodies = [body for _, body in parse_messages(encoded)]
         assert len(encoded) == sum(HEADER.size + len(body) for body in bodies) <= 65_536
-        assert all(body[4:] == b"".join(attribute(*each) for each in attributes(body[4:])) for body in bodies)
+        assert all(
+            body[4:] == b"".join(encode_attribute(*each) for each in parse_attributes(body[4:])) for body in bodies
+        )
 
 
 def test_an_attribute_has_at_most_16_bits_of_length() -> None:
-    assert len(attribute(1, bytes(65_531))) == 65_536
+    assert len(encode_attribute(1, bytes(65_531))) == 65_536
     with pytest.raises(AttributeTooLong):
-        attribute(1, bytes(65_532))
+        encode_attribute(1, bytes(65_532))
 
 
 def deployed(ports: list[Port]) -> Feed:
@@ -90,7 +98,7 @@ def set_up_network() -> None:
 
 def apply(commands: list) -> None:
     """As `Nft.apply`, but in this thread: the worker threads of trio are not in the test's network namespace."""
-    if (script := change_or_write_script(commands)) is not None:
+    if (script := apply_or_render_script(commands)) is not None:
         subprocess.run(["nft", "-j", "-f", "-"], input=script, text=True, check=True)
 
 
@@ -128,18 +136,18 @@ def test_the_kernel_leads_ports_to_their_backends(own_network: None, ports: list
     empty = RulesetCompiler("n1").update(overlay_cluster().state, (), {})
     full = compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
     apply(replace_table(empty))
-    apply(changes(empty, full))
+    apply(diff_rulesets(empty, full))
     for port in (ports[0], ports[len(ports) // 2], ports[-1]):
         backends = [(address, port.container_port) for address in BACKENDS]
         for target in ((NODE, port.host_port), (feed.state.services["turn"].virtual_ip, port.container_port)):
             assert arrivals(target, backends) == dict.fromkeys(backends, 2)
     taken = NODE, ports[1].host_port
     assert arrivals(taken, [taken]) == {taken: 4}
-    assert conntrack.delete_stale(compiler.take_changed_udp()[1], OVERLAY) == 0
+    assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp()[1], OVERLAY) == 0
     feed.accepted(c.RemoveTasks([feed.tasks("turn")[0].id]))
     compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
-    assert conntrack.delete_stale(compiler.take_changed_udp()[1], OVERLAY) == 3 * 2 * 2
-    apply(changes(full, empty))
+    assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp()[1], OVERLAY) == 3 * 2 * 2
+    apply(diff_rulesets(full, empty))
 
 
 @needs_kernel
@@ -159,11 +167,11 @@ def test_the_proxy_of_a_group_learns_the_port_of_each_datagram(own_network: None
     set_up_network()
     feed, compiler = deployed(port_range(100)), RulesetCompiler("n1")
     feed.accepted(c.UpdateService(name="turn", session_affinity="client-ip"))
-    proxied = dict.fromkeys(service_routes(feed.state, feed.state.services["turn"]), 999)
+    proxied = dict.fromkeys(compute_service_routes(feed.state, feed.state.services["turn"]), 999)
     apply(replace_table(compiler.update(feed.state, {"turn"}, proxied)))
     with socket.socket(type=socket.SOCK_DGRAM) as proxy, socket.socket(type=socket.SOCK_DGRAM) as client:
         proxy.bind((OVERLAY.gateway, 999))
         proxy.settimeout(30)
         for port in (21_000, 21_099, 21_000):
             client.sendto(b"?", (NODE, port))
-            assert conntrack.original_port(proxy.recvfrom(9)[1], proxy.getsockname()) == port
+            assert conntrack.look_up_original_udp_port(proxy.recvfrom(9)[1], proxy.getsockname()) == port

@@ -18,7 +18,7 @@ from consensus.model.network_policy import IngressRule, NetworkPolicy, Peer, Por
 from consensus.model.service import GivenEndpoint, ServicePort
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.policy_check import PolicyCheck, find_allowed_clients
-from runtime.network.routes import Backend, service_routes
+from runtime.network.routes import Backend, compute_service_routes
 from tests.consensus.making import spec
 from tests.runtime.network.nft.kernel import NODE, Wiring, shown_failures
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, serve
@@ -129,7 +129,7 @@ def test_other_spellings_of_a_host_address_are_refused_and_never_opened(address)
     feed = overlay_cluster()
     serve(feed, "old", {WEB: "n1"}, host_port=81, host_address=address)
     with shown_failures() as failures:
-        (frontend,) = service_routes(feed.state, feed.state.services["old"])
+        (frontend,) = compute_service_routes(feed.state, feed.state.services["old"])
     assert (frontend.port, failures) == (80, {"app old"})
 
 

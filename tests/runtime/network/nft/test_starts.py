@@ -15,8 +15,8 @@ from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.encoding import transaction
-from runtime.network.nft.ruleset import changes
+from runtime.network.nft.encoding import encode_transaction
+from runtime.network.nft.ruleset import diff_rulesets
 from tests.consensus.making import Feed, facts, spec
 from tests.runtime.network.nft.kernel import GATEWAY, NODE, Wiring
 from tests.runtime.network.nft.overlay_state import policy
@@ -77,7 +77,7 @@ def test_a_network_protects_a_container_before_the_cluster_knows_its_address(sce
     scene.load(c.TaskReport(task_id, running(NEW)))
     assert scene.clients(NEW) == {MEMBER, FAR_MEMBER}
     assert MEMBER in scene.targets(NEW)
-    assert transaction(changes(before, scene.compiler.ruleset)), "a start needs the slow nft command"
+    assert encode_transaction(diff_rulesets(before, scene.compiler.ruleset)), "a start needs the slow nft command"
 
 
 def test_other_nodes_close_the_address_until_they_know_it(scene):

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.network.nft.traffic_log import LoggedPacket, parse
+from runtime.network.nft.traffic_log import LoggedPacket, parse_logged_packets
 
 LISTEN = """
 import sys, trio, trio.testing
@@ -50,14 +50,14 @@ def test_a_message_is_parsed() -> None:
     packet = bytes.fromhex("450000280000400040060000") + bytes([10, 244, 0, 2, 10, 244, 1, 3]) + b"\x9c\x40\x00\x50"
     body = b"\x02\0\0\x07" + attribute(10, b"allow web-to-db\0") + attribute(9, packet)
     message = struct.pack("=IHHII", 16 + len(body), 4 << 8, 0, 0, 0) + body
-    assert list(parse(message + message)) == 2 * [
+    assert list(parse_logged_packets(message + message)) == 2 * [
         LoggedPacket("allow", "web-to-db", "tcp", "10.244.0.2", 40000, "10.244.1.3", 80)
     ]
 
 
 @given(st.binary(max_size=200))
 def test_random_data_is_ignored(data: bytes) -> None:
-    assert all(isinstance(packet, LoggedPacket) for packet in parse(data))
+    assert all(isinstance(packet, LoggedPacket) for packet in parse_logged_packets(data))
 
 
 @pytest.mark.lab

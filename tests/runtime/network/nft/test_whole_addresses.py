@@ -19,7 +19,7 @@ from consensus.model.tenant import Tenant
 from runtime.network.nft import conntrack, encoding
 from runtime.network.nft.balance import ALL_PORTS
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.ruleset import changes, replace_table
+from runtime.network.nft.ruleset import diff_rulesets, replace_table
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 from tests.runtime.network.nft.kernel import Wiring
 from tests.runtime.network.nft.overlay_state import policy
@@ -39,7 +39,7 @@ def update(compiler, cluster):
 @settings(deadline=None, max_examples=25)
 def test_rules_that_follow_changes_equal_those_made_anew(steps):
     cluster, compiler, touched = NamedCluster(), RulesetCompiler("n1"), set()
-    cluster.fsm.on_touch(touched.update)
+    cluster.fsm.add_app_change_listener(touched.update)
     for step, number in [("deploy", 0), *steps]:
         name = "ab"[number % 2]
         running = [task.status.ip_address for task in cluster.tasks(name) if task.status.state is TaskState.RUNNING]
@@ -82,7 +82,9 @@ def test_all_ports_lead_to_the_replicas_that_get_traffic(own_network):
 
         def reached():
             before, after = compiler.ruleset, update(compiler, cluster)
-            assert before is None or encoding.transaction(changes(before, after)), "without the command nft"
+            assert before is None or encoding.encode_transaction(diff_rulesets(before, after)), (
+                "without the command nft"
+            )
             wiring.load(compiler)
             found = set()
             for protocol in ("tcp", "udp"):
@@ -158,7 +160,7 @@ def test_a_udp_client_that_keeps_its_socket_follows_an_update(own_network):
     def load():
         apply(replace_table(update(compiler, cluster)))
         overlay, frontends = compiler.take_changed_udp()
-        return conntrack.delete_stale(frontends, overlay)
+        return conntrack.delete_stale_udp_entries(frontends, overlay)
 
     with ExitStack() as stack:
         client, *servers = (stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(3))

@@ -13,10 +13,10 @@ from consensus import commands as c
 from consensus.model.network import Capability, Encryption, Network, OverlayMode, OverlayStatus
 from runtime.engine.docker.networks import NetworkSpec, NetworkState
 from runtime.engine.errors import EngineError, EngineUnavailable
-from runtime.network.overlay.attachment import Attachment, NetworkNotReady
+from runtime.network.overlay.attachment import NetworkAttachment, NetworkNotReady
 from runtime.network.overlay.changes import AddWireguard, AnyChange
 from runtime.network.overlay.driver import Overlay
-from runtime.network.overlay.engine_rules import LOST
+from runtime.network.overlay.engine_rules import RULES_LOST_MESSAGE
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.kernel_state import KernelState, Link, Route
 from runtime.network.overlay.plan import BRIDGE, NETWORK, VXLAN, WIREGUARD, OverlayPlan
@@ -77,7 +77,7 @@ class Machine:
         self.reattached += pids
         return len(self.reattached)
 
-    async def forward_packets(self, *, ipv6: bool = False) -> None:
+    async def enable_ip_forwarding(self, *, ipv6: bool = False) -> None:
         await trio.lowlevel.checkpoint()
 
     async def has_strict_rp_filter(self, link: str) -> bool:
@@ -85,7 +85,7 @@ class Machine:
         assert link in self.kernel.links
         return self.strict
 
-    async def saved_rules(self, *, ipv6: bool = False) -> str:
+    async def dump_iptables(self, *, ipv6: bool = False) -> str:
         await trio.lowlevel.checkpoint()
         if not self.has_iptables:
             raise OverlayError("cannot run iptables-save")
@@ -192,7 +192,7 @@ _CONNECTED = (OverlayStatus.CONNECTED, "")
 async def test_the_overlay_is_set_up_follows_the_cluster_and_is_repaired(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = founded(), Machine()
     async with running(feed, machine) as overlay:
-        assert await overlay.attach() == Attachment(NETWORK, ("10.244.0.1",))
+        assert await overlay.attach() == NetworkAttachment(NETWORK, ("10.244.0.1",))
         assert await status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.subnet == "10.244.0.0/24"
         assert machine.tables.saved.count("HIVEMIND-OVERLAY") > 4
@@ -286,7 +286,7 @@ async def test_the_engines_rules_are_restored(autojump_clock: trio.abc.Clock) ->
         machine.notify()
         await trio.sleep(1)
         assert overlay.report is not None
-        assert (overlay.report.status, overlay.report.reason) == (OverlayStatus.DEGRADED, LOST)
+        assert (overlay.report.status, overlay.report.reason) == (OverlayStatus.DEGRADED, RULES_LOST_MESSAGE)
         assert "HIVEMIND-OVERLAY" in machine.tables.saved, "the overlay's own rules are restored at once"
         assert await status(overlay) == _CONNECTED
         assert "-A DOCKER-USER -j HIVEMIND-OVERLAY" in machine.tables.saved
@@ -302,7 +302,7 @@ async def test_engine_rules_lost_while_no_daemon_ran_are_restored(autojump_clock
     async with running(feed, machine, rule_store) as overlay:
         await trio.sleep(1)
         assert overlay.report is not None
-        assert overlay.report.reason == LOST
+        assert overlay.report.reason == RULES_LOST_MESSAGE
         assert await status(overlay) == _CONNECTED
         assert "--dport 8080 -j DNAT" in machine.tables.saved
     # The restored rules are stored again, so that they can be restored a second time.
@@ -475,4 +475,4 @@ async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
     async with running(founded(), machine) as overlay:
         with pytest.raises(NetworkNotReady):
             await overlay.attach()
-        assert await overlay.attach() == Attachment(NETWORK, ("10.244.0.1",))
+        assert await overlay.attach() == NetworkAttachment(NETWORK, ("10.244.0.1",))

@@ -87,7 +87,7 @@ def test_a_network_closed_by_docker_is_opened_for_other_nodes() -> None:
     assert rules[0] == f"-A PREROUTING -d 10.244.0.0/24 -j {CHAIN}"
     assert rules[-1] == f"-A {CHAIN} -s 10.244.0.0/16 -i hivemind-vxlan -j ACCEPT"
     assert firewall.restore_input(tables.saved, plan_of(2), "eth0") is None
-    tables.restore(firewall.removal_input(tables.saved) or "")
+    tables.restore(firewall.render_removal_input(tables.saved) or "")
     assert tables.saved == _DOCKER + closed
 
 
@@ -114,11 +114,11 @@ def test_rules_are_added_once_and_removed_completely(saved: str, mode: OverlayMo
     entry_chain = {_BARE: None, _DOCKER: "DOCKER-USER", _DROPPING: "FORWARD"}[saved]
     jumps = [row for row in tables.tables["filter"] if row.endswith(f"-j {CHAIN}")]
     assert jumps == ([] if entry_chain is None else [f"-A {entry_chain} -j {CHAIN}"])
-    removal = firewall.removal_input(tables.saved)
+    removal = firewall.render_removal_input(tables.saved)
     assert removal is not None
     tables.restore(removal)
     assert tables.saved == saved
-    assert firewall.removal_input(saved) is None
+    assert firewall.render_removal_input(saved) is None
 
 
 def test_a_changed_range_and_subnet_replace_the_old_rules() -> None:

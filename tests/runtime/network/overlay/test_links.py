@@ -13,13 +13,13 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.network import Encryption, OverlayMode
-from runtime.network.namespaces import in_new_network
+from runtime.network.namespaces import run_in_new_netns
 from runtime.network.overlay import keys, netlink_writer, reconciler
 from runtime.network.overlay.changes import AddWireguard, ConfigureWireguard
 from runtime.network.overlay.kernel_state import WireguardFacts
 from runtime.network.overlay.netlink_reader import read_state
 from runtime.network.overlay.plan import BRIDGE, WIREGUARD, OverlayPlan, Peer
-from runtime.network.overlay.wireguard import configuration
+from runtime.network.overlay.wireguard import render_configuration
 
 pytestmark = [pytest.mark.lab, pytest.mark.usefixtures("own_network")]
 
@@ -68,7 +68,7 @@ def settle(plan, key, stack):
                 assert shell.stdout.readline()
                 facts = WireguardFacts("", 0, frozenset())
             elif isinstance(change, ConfigureWireguard):
-                command = f"echo '{configuration(change, key)}' | wg syncconf {WIREGUARD} /dev/stdin; echo $?\n"
+                command = f"echo '{render_configuration(change, key)}' | wg syncconf {WIREGUARD} /dev/stdin; echo $?\n"
                 os.write(shell.stdin.fileno(), command.encode())
                 assert shell.stdout.readline() == b"0\n"
                 facts = WireguardFacts(key.public, change.port, frozenset(change.peers))
@@ -127,7 +127,7 @@ def test_streams_and_long_datagrams_arrive(tmp_path, mtus, outer, ipv6, encrypti
 
         nodes = []
         for number, (plan, mtu) in enumerate(zip(plans, mtus, strict=True), 1):
-            nodes.append(in_new_network(lambda args=(number, plan, mtu): start_node(*args)))
+            nodes.append(run_in_new_netns(lambda args=(number, plan, mtu): start_node(*args)))
             sh(f"ip address add {pattern.format(number, 1)}/{bits} dev r{number} {nodad}; ip link set r{number} up")
         for one, other in zip(*nodes, strict=True):
             (exchange_streams if one.type == socket.SOCK_STREAM else exchange_datagrams)(one, other)

@@ -12,7 +12,7 @@ from consensus.model.network import Encryption, Network, OverlayMode
 from runtime.network.overlay import changes, reconciler
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.kernel_state import Route, WireguardFacts, WireguardPeer
-from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD, mac_of, overlay_mtu, plan
+from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD, derive_mac_address, overlay_mtu, plan
 from tests.consensus.making import Feed, facts
 from tests.runtime.network.overlay.fakes import OWN_KEY, FakeKernel, plan_of, settle
 
@@ -28,8 +28,14 @@ def test_a_new_machine_is_set_up_as_planned() -> None:
         Route("10.244.1.0/24", "10.244.1.0", VXLAN, True, "10.244.0.1"),
         Route("10.244.2.0/24", "10.244.2.0", VXLAN, True, "10.244.0.1"),
     }
-    assert kernel.neighbours == {"10.244.1.0": mac_of("10.244.1.0"), "10.244.2.0": mac_of("10.244.2.0")}
-    assert kernel.forwarding == {mac_of("10.244.1.0"): "10.0.0.3", mac_of("10.244.2.0"): "10.0.0.4"}
+    assert kernel.neighbours == {
+        "10.244.1.0": derive_mac_address("10.244.1.0"),
+        "10.244.2.0": derive_mac_address("10.244.2.0"),
+    }
+    assert kernel.forwarding == {
+        derive_mac_address("10.244.1.0"): "10.0.0.3",
+        derive_mac_address("10.244.2.0"): "10.0.0.4",
+    }
     kernel.apply(reconciler.removal(kernel.read_state()))
     assert not kernel.routes
     assert VXLAN not in kernel.links
@@ -102,12 +108,12 @@ def test_adjacent_nodes_have_a_direct_probe_route_and_answering_ones_bypass_the_
     probe_routes = {Route(f"{peer.tunnel_address}/32", peer.address, "eth0", False) for peer in (answering, silent)}
     tunnelled = {Route(peer.subnet, peer.tunnel_address, VXLAN, True, "10.244.0.1") for peer in wanted.peers}
     assert kernel.routes == probe_routes | tunnelled
-    assert reconciler.directly_routed(wanted, kernel.read_state()) == frozenset()
+    assert reconciler.list_directly_routed_nodes(wanted, kernel.read_state()) == frozenset()
     wanted = replace(wanted, direct_nodes=frozenset({answering.node_id, routed.node_id}))
     settle(kernel, wanted)
     direct = Route(answering.subnet, answering.address, "eth0", False)
     assert kernel.routes == {route for route in probe_routes | tunnelled if route.subnet != answering.subnet} | {direct}
-    assert reconciler.directly_routed(wanted, kernel.read_state()) == {answering.node_id}
+    assert reconciler.list_directly_routed_nodes(wanted, kernel.read_state()) == {answering.node_id}
     kernel.delete(VXLAN)
     assert direct in kernel.routes
     settle(kernel, replace(wanted, direct_nodes=None))
@@ -119,7 +125,7 @@ def test_nodes_behind_a_router_have_no_direct_route() -> None:
     wanted = replace(wanted, peers=(replace(wanted.peers[0], address="192.168.7.7"),))
     settle(kernel, wanted)
     assert not kernel.routes
-    assert reconciler.unroutable(wanted, kernel.read_state()) == wanted.peers
+    assert reconciler.list_unroutable_peers(wanted, kernel.read_state()) == wanted.peers
 
 
 def test_an_advertised_address_without_an_interface_is_an_error() -> None:

@@ -14,7 +14,13 @@ from msgspec.structs import replace
 from consensus.model.network import Encryption, OverlayMode
 from runtime.network.overlay.plan import OverlayPlan, Peer
 from runtime.network.overlay.prober import Prober
-from runtime.network.overlay.tunnel_probes import MAX_MISSES, PROBED_NODES, Length, TunnelProbes, probed_peers
+from runtime.network.overlay.tunnel_probes import (
+    MAX_MISSES,
+    PROBED_NODES,
+    ProbeSize,
+    TunnelProbes,
+    choose_peers_to_probe,
+)
 from tests.runtime.network.overlay.fakes import plan_of
 
 
@@ -22,7 +28,7 @@ def _always(node_id: str) -> bool:
     return True
 
 
-def _rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: Length) -> None:
+def _rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: ProbeSize) -> None:
     for _ in range(count):
         for peer in probes.next_round(plan, _always):
             for length in answers:
@@ -37,11 +43,11 @@ def test_a_silent_node_is_reported_after_several_rounds_until_it_answers() -> No
     assert probes.problems(plan, 1450) == (
         "n2 does not respond through the overlay: is 4789/udp open between 10.0.0.2 and 10.0.0.3?",
     )
-    probes.record_response(("n2", Length.SHORT))
+    probes.record_response(("n2", ProbeSize.SHORT))
     assert probes.problems(plan, 1450) == (
         "packets of 1450 bytes do not reach n2 through the overlay: check the MTU between 10.0.0.2 and 10.0.0.3",
     )
-    _rounds(probes, plan, 1, *Length)
+    _rounds(probes, plan, 1, *ProbeSize)
     assert probes.problems(plan, 1450) == ()
 
 
@@ -49,7 +55,7 @@ def test_single_lost_packets_are_not_reported() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
     for _ in range(5):
         _rounds(probes, plan, MAX_MISSES)
-        _rounds(probes, plan, 1, *Length)
+        _rounds(probes, plan, 1, *ProbeSize)
         assert probes.problems(plan, 1450) == ()
 
 
@@ -88,7 +94,7 @@ def test_each_node_is_probed_by_as_many_as_it_probes(numbers: set[int]) -> None:
     probed: Counter[str] = Counter()
     for own in subnets:
         peers = tuple(Peer(subnet, subnet, "10.0.0.1") for subnet in subnets if subnet != own)
-        chosen = probed_peers(replace(plan_of(1), subnet=own, peers=peers), _always)
+        chosen = choose_peers_to_probe(replace(plan_of(1), subnet=own, peers=peers), _always)
         assert len(chosen) == min(PROBED_NODES, len(subnets) - 1)
         probed.update(peer.node_id for peer in chosen)
     assert set(probed.values()) <= {min(PROBED_NODES, len(subnets) - 1)}

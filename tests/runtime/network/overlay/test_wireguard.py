@@ -11,7 +11,7 @@ from runtime.network.overlay import keys
 from runtime.network.overlay.changes import ConfigureWireguard
 from runtime.network.overlay.kernel_state import WireguardFacts, WireguardPeer
 from runtime.network.overlay.keys import TunnelKey
-from runtime.network.overlay.wireguard import configuration, parsed
+from runtime.network.overlay.wireguard import parse_wg_dump, render_configuration
 
 _KEY = TunnelKey(private="secret", public="shown")
 
@@ -35,7 +35,7 @@ def test_the_string_form_omits_the_private_key() -> None:
 
 def test_the_configuration_for_wg() -> None:
     peers = (WireguardPeer("theirs", "[fd00::2]:51842", ("10.244.1.0/24", "fd12::/64"), 25),)
-    assert configuration(ConfigureWireguard("hivemind-wg", 51842, peers), _KEY) == (
+    assert render_configuration(ConfigureWireguard("hivemind-wg", 51842, peers), _KEY) == (
         "[Interface]\nPrivateKey = secret\nListenPort = 51842\n"
         "[Peer]\nPublicKey = theirs\nEndpoint = [fd00::2]:51842\nAllowedIPs = 10.244.1.0/24, fd12::/64\n"
         "PersistentKeepalive = 25\n"
@@ -46,12 +46,12 @@ def test_the_output_of_wg_is_parsed() -> None:
     """wg(8), `show … dump`: private key, public key, port and mark; then eight columns per peer."""
     dump = "secret\tshown\t51842\toff\ntheirs\t(none)\t10.0.0.3:51842\tfd12::/64,10.244.1.0/24\t0\t0\t0\toff\n"
     peer = WireguardPeer("theirs", "10.0.0.3:51842", ("10.244.1.0/24", "fd12::/64"))
-    assert parsed(dump, {}, 1000) == WireguardFacts("shown", 51842, frozenset({peer}))
-    assert parsed("(none)\t(none)\t0\toff\n", {}, 1000) == WireguardFacts("(none)", 0, frozenset())
+    assert parse_wg_dump(dump, {}, 1000) == WireguardFacts("shown", 51842, frozenset({peer}))
+    assert parse_wg_dump("(none)\t(none)\t0\toff\n", {}, 1000) == WireguardFacts("(none)", 0, frozenset())
 
 
 def test_an_endpoint_that_nat_has_changed_is_repaired_only_without_a_session() -> None:
     dump = "secret\tshown\t51842\toff\ntheirs\t(none)\t192.0.2.3:40001\t10.244.1.0/24\t1000\t92\t180\t25\n"
     for now_s, endpoint in ((1100, "192.0.2.3:51842"), (1200, "192.0.2.3:40001")):
-        peers = parsed(dump, {"theirs": "192.0.2.3:51842"}, now_s).peers
+        peers = parse_wg_dump(dump, {"theirs": "192.0.2.3:51842"}, now_s).peers
         assert peers == {WireguardPeer("theirs", endpoint, ("10.244.1.0/24",), 25)}

@@ -20,18 +20,18 @@ from msgspec.structs import replace
 from nacl.pwhash import argon2id
 
 from consensus import commands as c
-from consensus.log.features import compute_level
+from consensus.log.features import compute_required_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupRun, BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention
 from consensus.model.copy_record import DumpLoad
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
-from consensus.queries.backups.undo import find_load, find_undo
+from consensus.queries.backups.undo import find_dump_load, find_undo_copy
 from runtime.engine.base import ContainerSpec
 from runtime.node import disks
 from runtime.volumes.archives import sealing
 from runtime.volumes.archives.archive import ArchiveError
-from runtime.volumes.backups.commands import build_environment
+from runtime.volumes.backups.commands import build_preset_environment
 from runtime.volumes.backups.dump_contents import inspect_mysql_dump
 from runtime.volumes.backups.dump_format import DumpPacker, check_dump, unpack_dump
 from runtime.volumes.backups.dump_restores import DumpRestores, RestoreDumpRequest
@@ -279,7 +279,10 @@ async def test_the_commands_of_a_member_stay_off_the_process_engine(node: Node) 
 def test_older_nodes_get_no_dump() -> None:
     spec = BackupSpec(name="s", volume="v", schedule="@daily", target=DirectoryTarget(path="/b"))
     for write in (c.CreateBackupSchedule, c.UpdateBackupSchedule):
-        assert [compute_level(write(each)) for each in (spec, replace(spec, dump=Dump(preset="redis")))] == [2, 4]
+        assert [compute_required_level(write(each)) for each in (spec, replace(spec, dump=Dump(preset="redis")))] == [
+            2,
+            4,
+        ]
 
 
 class Played:
@@ -379,7 +382,7 @@ async def test_no_kind_of_backup_of_an_empty_volume_is_chosen_over_the_lost_data
     ],
 )
 def test_the_settings_of_redis_are_found_in_its_command(command: list[str], found: dict[str, str]) -> None:
-    env = build_environment("redis", AppSpec(name="a", image="redis", command=command))
+    env = build_preset_environment("redis", AppSpec(name="a", image="redis", command=command))
     assert env == {f"HIVEMIND_REDIS_{name}": value for name, value in found.items()}
 
 
@@ -430,7 +433,7 @@ async def test_a_restore_that_fails_halfway_brings_the_old_data_back(node: Node)
     with pytest.raises(DumpFailed, match="was rolled back to its previous data"):
         await node.restore(name)
     assert await node.host.rows("v") == {"today"}
-    assert find_undo(node.feed.state, node.feed.state.volumes["v"]) is None, "no undo leads to the half"
+    assert find_undo_copy(node.feed.state, node.feed.state.volumes["v"]) is None, "no undo leads to the half"
 
 
 async def test_without_room_a_restore_says_so_and_is_refused_only_on_request(node: Node, monkeypatch: Any) -> None:
@@ -451,10 +454,10 @@ async def test_the_next_daemon_ends_a_restore_whose_daemon_was_killed(node: Node
     (data / "today").touch()
     load = DumpLoad(backup="b", app="app-v", undo_id=await node.host.data.keep("v", "the restore of b"))
     (data / "today").rename(data / "half")
-    await provider.renew("v", await provider.engine_volume("v"), load)
+    await provider.renew("v", await provider.ensure_engine_volume("v"), load)
 
     async def has_ended() -> bool:
-        return find_load(node.feed.state, node.feed.state.volumes["v"]) is None
+        return find_dump_load(node.feed.state, node.feed.state.volumes["v"]) is None
 
     await wait_until_async(has_ended, 30)
     assert await node.host.rows("v") == {"today"}

@@ -30,7 +30,7 @@ from runtime.volumes.archives.archive import (
 from runtime.volumes.backups import increment_format, increments
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.increment_format import BLOCK_BYTES, SPAN_BYTES, IncrementWriter, Index, rebuild_archive
-from runtime.volumes.backups.names import backup_name, list_unused_data, name_data, parse_name
+from runtime.volumes.backups.names import backup_name, list_unused_data, make_data_object_name, parse_name
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import ArchiveRefused
@@ -295,7 +295,7 @@ def test_only_the_schedules_own_earlier_data_is_unused():
 
     unused = [name(1, 1), name(5, 3)]
     others = [name(3, 3), name(4, 3), name(6, 6), name(7, 7), name(1, 1, owner="bbbbbb"), name(1, 1, "v.index.data.w")]
-    data = [name_data(each.text, "0a") for each in (*unused, *others)]
+    data = [make_data_object_name(each.text, "0a") for each in (*unused, *others)]
     assert list_unused_data([*data, "notes.txt"], [name(4, 3)], name(6, 6)) == data[:2]
 
 

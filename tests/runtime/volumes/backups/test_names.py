@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.clock_steps import Steps
+from consensus.clock_steps import ClockJumps
 from consensus.model.backup import Retention
 from runtime.volumes.backups.names import backup_name, parse_name, select_expired, select_volume_backups
 
@@ -72,6 +72,6 @@ def test_a_wrong_clock_neither_reorders_backups_nor_ages_them(errors_s: list[int
 def test_a_step_of_the_clock_ages_no_backup() -> None:
     names = [backup_name("data", began_s=1e9 + n, number=n, compression="zstd", sealed=False) for n in range(1, 9)]
     backups, keep, now_s = select_volume_backups("data", names), Retention(age="30m"), 1e9 + 864_010
-    steps = Steps().add(1e9 + 10, 864_000, now_s)
+    steps = ClockJumps().add(1e9 + 10, 864_000, now_s)
     assert select_expired(backups, keep, now_s + 1700, steps) == []
     assert select_expired(backups, keep, now_s + 1900, steps) == select_expired(backups, keep, now_s) != []

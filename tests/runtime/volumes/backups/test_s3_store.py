@@ -8,7 +8,7 @@ import trio
 from runtime.volumes.backups import retries, s3_store
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import ObjectMissing, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import ObjectMissing, StoreError, read_first_bytes, write_bytes
 from tests.support.faulty_s3 import FAULTS, serve_faulty_s3
 
 pytestmark = pytest.mark.slow
@@ -44,7 +44,7 @@ async def test_every_request_outlasts_minutes_of_a_transient_error(server, pause
     server.choose_fault = lambda _: fault if sum(pauses) < 180 else ""
     for request, expected in (
         (lambda: write_bytes(store, "a", b"0123456789"), 10),
-        (lambda: read_start(store, "a", 100), b"0123456789"),
+        (lambda: read_first_bytes(store, "a", 100), b"0123456789"),
         (lambda: store.read_range("a", 2, 4), b"2345"),
         (store.list_folders, []),
         (lambda: store.remove("a"), None),

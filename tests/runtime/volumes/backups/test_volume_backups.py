@@ -35,9 +35,9 @@ from consensus.model.backup import (
 from consensus.model.volume import Volume
 from consensus.store.state import State
 from runtime.volumes.archives import key_derivation, sealing
-from runtime.volumes.archives.sealing import MAGIC, SealBroken, Sealer, decrypt_chunks
+from runtime.volumes.archives.sealing import MAGIC, SealBroken, StreamEncryptor, decrypt_chunks
 from runtime.volumes.backups import retries, s3_store
-from runtime.volumes.backups.encrypted_chunks import WritingKeys
+from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError, write_bytes
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -65,7 +65,7 @@ class Node:
         self.backups = VolumeBackups(self.data, state=lambda: self.state, unseal=lambda sealed: sealed[::-1])
 
     async def directory(self) -> Path:
-        return Path((await self.provider.engine_volume("v")).path)
+        return Path((await self.provider.ensure_engine_volume("v")).path)
 
     def scheduled(self, target: Any, **more: Any) -> BackupSchedule:
         spec = BackupSpec(name="nightly", volume="v", schedule="@daily", target=target, **more)
@@ -200,7 +200,7 @@ async def test_an_encrypted_backup_needs_its_passphrase(node: Node, tmp_path: Pa
 
 
 def test_truncated_and_changed_sealed_archives_are_rejected() -> None:
-    sealer = Sealer(b"horse")
+    sealer = StreamEncryptor(b"horse")
     sealed = sealer.seal(HELD) + sealer.finish()
     assert b"".join(decrypt_chunks(io.BytesIO(sealed[len(MAGIC) :]), b"horse")) == HELD
     flipped = bytearray(sealed)
@@ -480,11 +480,11 @@ async def test_a_restore_continues_after_its_connection_broke(
 def test_parts_allow_25_percent_more_than_expected() -> None:
     gib = 1 << 30
     for expected in (0, 16 * gib, 100 * gib, 1000 * gib, 4000 * gib):
-        size = s3_store.part_bytes(expected)
+        size = s3_store.choose_part_size_bytes(expected)
         assert size % (1 << 20) == 0
         assert size * 1000 >= expected * 1.25
-    assert s3_store.part_bytes(0) == s3_store.part_bytes(12 * gib) == 16 << 20
-    assert s3_store.part_bytes(10**18) == 5 * gib, "sparse files look larger than any part may be"
+    assert s3_store.choose_part_size_bytes(0) == s3_store.choose_part_size_bytes(12 * gib) == 16 << 20
+    assert s3_store.choose_part_size_bytes(10**18) == 5 * gib, "sparse files look larger than any part may be"
 
 
 async def test_an_endpoint_that_the_library_refuses_fails_only_its_backup():
@@ -510,9 +510,9 @@ async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
 
 @pytest.mark.slow
 async def test_namespaces_passphrases_and_daemons_share_no_salt() -> None:
-    keys = WritingKeys()
+    keys = BackupKeyProvider()
     found = [await keys.find("a", b"p"), await keys.find("b", b"p"), await keys.find("a", b"q")]
-    assert len({key.salt for key in (*found, await WritingKeys().find("a", b"p"))}) == 4
+    assert len({key.salt for key in (*found, await BackupKeyProvider().find("a", b"p"))}) == 4
 
 
 @pytest.mark.slow

@@ -212,7 +212,7 @@ def test_a_write_to_a_dirty_mapped_page_is_copied(parent):
 def test_only_files_that_were_quiet_are_not_read_again(trees, monkeypatch):
     source, target = trees
     descriptor = os.open(source, os.O_RDONLY)
-    magic = tree_copy._read_magic(descriptor)
+    magic = tree_copy._read_filesystem_magic(descriptor)
     os.close(descriptor)
     if magic not in tree_copy._RELIABLE_CTIME_FILESYSTEMS:
         pytest.skip("the temporary directory is not on ext4, XFS or btrfs")

@@ -11,7 +11,7 @@ from consensus.log.errors import Unavailable
 from consensus.model.copy_record import CopyName
 from consensus.model.mounts import VolumeMount
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.replica.proposer import Committed
+from consensus.replica.proposer import CommittedCommand
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -20,7 +20,7 @@ from hivemind.orchestrator.volumes.leases import Leases
 from runtime import labels
 from runtime.agent import Agent
 from runtime.engine.base import VolumeState
-from runtime.volumes.fence.grants import Grants
+from runtime.volumes.fence.grants import LeaseRequester
 from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
 from runtime.volumes.fence.lease_renewer import FenceController
 from runtime.volumes.results import VolumeUnreachable
@@ -143,7 +143,7 @@ class Machine:
             await trio.sleep(1)
             raise Unavailable("no leader")
         await trio.sleep(0.01)
-        return Committed(0, self.cluster(command))
+        return CommittedCommand(0, self.cluster(command))
 
     async def _ask(self, request):
         if self.is_cut:
@@ -165,10 +165,10 @@ class Machine:
         """Runs a daemon, and kills it at the end. `fsm`: its replica, if that is not the cluster's state."""
         common = {"node_id": NODE, "cluster_id": "c", "fsm": fsm or self.cluster.fsm, "engine": self.engine}
         common |= {"proposer": self, "caught_up": self._caught_up}
-        grants = Grants(common["node_id"], ask_leader=self._ask, ask_mirror=_refuse, measure_lags=dict)
+        grants = LeaseRequester(common["node_id"], ask_leader=self._ask, ask_mirror=_refuse, measure_lags=dict)
         keeper = FenceController(**common, kernel=self.kernel, grants=grants, obstacle=obstacle, **more)
         agent = Agent(**common, fences=keeper, now_s=trio.current_time)
-        agent.volumes.engine_volume = self._find_volume
+        agent.volumes.ensure_engine_volume = self._find_volume
         agent._clean_volumes = trio.sleep_forever
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keeper.run, agent)

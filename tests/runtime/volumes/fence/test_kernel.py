@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from runtime.engine.base import ContainerState
-from runtime.network.namespaces import in_network_of
+from runtime.network.namespaces import run_in_netns_of
 from runtime.volumes.fence.interface import EnforcedFence, FenceError
 from runtime.volumes.fence.kernel import LinuxKernel
 from tests.runtime.network.conftest import own_network  # noqa: F401
@@ -76,7 +76,7 @@ class Replica:
         def make():
             return socket.socket(family, kind)
 
-        made = self.stack.enter_context(in_network_of(self.process.pid, make) if inside else make())
+        made = self.stack.enter_context(run_in_netns_of(self.process.pid, make) if inside else make())
         made.bind((address, 0))
         return made
 

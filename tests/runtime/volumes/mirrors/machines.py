@@ -19,7 +19,7 @@ from consensus.model.volume_group import Promotion, VolumePolicy
 from consensus.queries.volumes.volume_groups import find_group
 from runtime.peers.nodes import Nodes
 from runtime.tasks.image_pulls import ImagePulls
-from runtime.volumes.mirrors.node import NodeMirrors
+from runtime.volumes.mirrors.node import NodeVolumeReplication
 from runtime.volumes.mirrors.services import MIRROR_STATUS, PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import StoragePool
@@ -91,7 +91,7 @@ class Machine:
         host.provider.state = lambda: self.own_state or site.world.state
         site.net.channels[self.node_id] = channel = Channel(self.node_id, site)
         self.nodes: Nodes = channel.nodes
-        self.mirrors = NodeMirrors(
+        self.mirrors = NodeVolumeReplication(
             fsm=site.world.feed.fsm,
             proposer=site.world,
             nodes=self.nodes,

@@ -7,7 +7,7 @@ from consensus import commands as c
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from runtime.volumes.mirrors import continuity
-from runtime.volumes.mirrors.barrier import Barrier, NotConfirmed
+from runtime.volumes.mirrors.barrier import NotConfirmed, ReplicationBarrier
 from runtime.volumes.mirrors.lag_clock import Stamp
 from tests.runtime.volumes.mirrors.machines import open_site, until
 
@@ -22,7 +22,7 @@ async def test_only_a_failover_or_a_reboot_fails_an_open_request(tmp_path, btrfs
         (data,) = await site.create(a)
         site.world.feed.accepted(c.DeployApp(WEB))
         site.arrange(a, b)
-        barrier = Barrier(site.world.feed.fsm, proxy.nodes, trio.lowlevel.checkpoint)
+        barrier = ReplicationBarrier(site.world.feed.fsm, proxy.nodes, trio.lowlevel.checkpoint)
         site.nursery.start_soon(barrier.run)
         await until(lambda: site.group.in_sync_ids == ["b"])
         began_s = trio.current_time()

@@ -34,7 +34,10 @@ async def report(machine) -> dict[str, str]:
     await machine.mirrors.health.check()
     pool = StoragePoolReport(node_id=machine.node_id, kind="file", damage=machine.mirrors.health.describe())
     machine.site.world.feed.accepted(c.ReportPool(pool))
-    return {kind.id_of(subject): each.message for (kind, subject), each in list_problems(machine.site.world.state)}
+    return {
+        kind.get_lifecycle_id(subject): each.message
+        for (kind, subject), each in list_problems(machine.site.world.state)
+    }
 
 
 async def move(site, to) -> None:
@@ -175,14 +178,14 @@ async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):
         file.seek(1 << 40)
         file.write(content := os.urandom(mmap.PAGESIZE + 1))
     damage_block(pool, *marks, content[:64])
-    with closing(damage.Inspection(top)) as inspection:
+    with closing(damage.DamageScan(top)) as inspection:
         while not inspection.advance():
             pass
     found = inspection.result
     assert (found.count, len(found.files), found.files[0].path) == (12, damage.MAX_LISTED, b"a/b/sparse")
-    assert not damage.has_changed(top, found)
+    assert not damage.have_damaged_files_changed(top, found)
     (top / "file-00").unlink()
-    assert damage.has_changed(top, found)
+    assert damage.have_damaged_files_changed(top, found)
 
 
 async def test_a_scrub_that_ends_after_the_repair_leaves_no_alert(tmp_path, btrfs_pool, monkeypatch):
@@ -256,7 +259,7 @@ async def test_files_that_change_during_an_inspection_are_not_damaged(btrfs_pool
         top = pool.root / "tmp" / f"{number}-{steps}"
         (top / "folder").mkdir(parents=True)
         write(file := top / "folder" / "file")
-        with closing(damage.Inspection(top)) as inspection:
+        with closing(damage.DamageScan(top)) as inspection:
             for _ in range(steps):
                 inspection.advance()
             change(file)

@@ -104,7 +104,7 @@ def test_exactly_the_snapshots_after_the_saved_state_are_forgotten(runs, data):
         for number in range(1, count + 1)
     ]
     saved = data.draw(st.integers(0, len(names)))
-    taken = lineage.record_taken({}, names[:saved])
+    taken = lineage.update_highest_numbers({}, names[:saved])
     assert [name for name in names if lineage.is_forgotten(taken, "copy", name)] == names[saved:]
     assert not any(lineage.is_forgotten(taken, "of another writer", name) for name in names)
     assert not lineage.is_forgotten(taken, "copy", "0123456789abcdef"), "the name of an earlier version"

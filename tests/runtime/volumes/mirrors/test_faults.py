@@ -18,7 +18,7 @@ from runtime.engine.errors import ImageNotFound
 from runtime.peers.errors import PeerError
 from runtime.volumes.mirrors import handover, programs, rounds, sender, wire
 from runtime.volumes.mirrors.store import lock_folder
-from runtime.volumes.mirrors.wire import SERVICE, Follow, Reply, Wire
+from runtime.volumes.mirrors.wire import SERVICE, Follow, ReplicationStream, Reply
 from runtime.volumes.pool import btrfs
 from tests.runtime.peer_net import FakeStream
 from tests.runtime.volumes.mirrors.machines import PATIENCE_S, open_site, read_tree, until
@@ -275,7 +275,7 @@ async def test_only_the_writer_of_the_epoch_is_heard(tmp_path, btrfs_pool):
             (a, b, {"group": 1}),
         ):
             async with caller.nodes.open_stream(called.node_id, SERVICE, request) as stream:
-                assert (await Wire(stream).receive(Reply)).problem
+                assert (await ReplicationStream(stream).receive(Reply)).problem
         assert not other.host.pool.exists
 
         # The writer's replica is behind: the cluster has moved on while its round was under way.
@@ -357,7 +357,7 @@ async def test_a_handover_that_would_not_be_whole_is_given_up(tmp_path, btrfs_po
 
 async def test_a_slice_ends_while_its_source_is_silent(monkeypatch):
     monkeypatch.setattr(wire, "_SLICE_S", 0.01)
-    sending, receiving = (Wire(FakeStream(end)) for end in memory_stream_pair())
+    sending, receiving = (ReplicationStream(FakeStream(end)) for end in memory_stream_pair())
     (source, program), (target, reader) = trio.socket.socketpair(), trio.socket.socketpair()
     with source, program, target, reader:
         assert await sending.send_slice(source) == (0, False)

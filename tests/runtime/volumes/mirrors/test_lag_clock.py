@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S, Stamp, advance, measure_age
+from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S, Stamp, advance_stamp, measure_age
 
 SECONDS = st.integers(0, 10**6)
 THEN = Stamp("boot", 500.0, 1.8e9)
@@ -14,7 +14,7 @@ THEN = Stamp("boot", 500.0, 1.8e9)
 @given(until_round_s=SECONDS, age_s=SECONDS, wrong_s=st.integers(-(10**6), 10**6), rate=st.floats(0, 1.001))
 def test_one_right_clock_is_enough(until_round_s, age_s, wrong_s, rate):
     """`rate` is that of the writer's clock, which stands still while its machine is paused."""
-    since, passed_s = advance(THEN, until_round_s * rate), until_round_s + age_s
+    since, passed_s = advance_stamp(THEN, until_round_s * rate), until_round_s + age_s
     for boot_error_s, wall_error_s in ((wrong_s, 0), (0, wrong_s)):
         now = Stamp("boot", THEN.boot_s + passed_s + boot_error_s, THEN.wall_s + passed_s + wall_error_s)
         assert measure_age(since, now) >= age_s

@@ -12,7 +12,7 @@ import pytest
 from msgspec import Struct
 
 from runtime import labels
-from runtime.volumes.mounting.uses import VolumeUses
+from runtime.volumes.mounting.uses import VolumeUsageTracker
 from runtime.volumes.results import VolumeBusy
 
 
@@ -37,12 +37,14 @@ def engine() -> PlayedEngine:
 
 
 @pytest.fixture
-def uses(engine: PlayedEngine) -> VolumeUses:
+def uses(engine: PlayedEngine) -> VolumeUsageTracker:
     given: Any = engine
-    return VolumeUses(given, {}, lambda task_id: {"web.1": ["v", "w"]}.get(task_id, []), lambda name: f"copy-of-{name}")
+    return VolumeUsageTracker(
+        given, {}, lambda task_id: {"web.1": ["v", "w"]}.get(task_id, []), lambda name: f"copy-of-{name}"
+    )
 
 
-async def test_no_container_starts_while_its_volume_is_replaced(uses: VolumeUses) -> None:
+async def test_no_container_starts_while_its_volume_is_replaced(uses: VolumeUsageTracker) -> None:
     with uses.replacing("v"):
         await uses.require_unused("v")
         with (
@@ -56,7 +58,7 @@ async def test_no_container_starts_while_its_volume_is_replaced(uses: VolumeUses
         pass
 
 
-async def test_a_volume_is_not_replaced_while_a_container_starts(uses: VolumeUses) -> None:
+async def test_a_volume_is_not_replaced_while_a_container_starts(uses: VolumeUsageTracker) -> None:
     with uses.starting(["v"]), uses.replacing("v"), pytest.raises(VolumeBusy, match="is being started"):
         await uses.require_unused("v")
     with uses.replacing("v"):
@@ -65,7 +67,7 @@ async def test_a_volume_is_not_replaced_while_a_container_starts(uses: VolumeUse
 
 @pytest.mark.parametrize(("status", "busy"), [("running", True), ("paused", True), ("exited", False)])
 async def test_a_volume_is_not_replaced_while_a_container_runs(
-    uses: VolumeUses, engine: PlayedEngine, status: str, busy: bool
+    uses: VolumeUsageTracker, engine: PlayedEngine, status: str, busy: bool
 ) -> None:
     engine.found = [Found(status, {labels.TASK: "web.1"}), Found("running", {labels.TASK: "other.1"})]
     with uses.replacing("v"):

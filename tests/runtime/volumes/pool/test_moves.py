@@ -91,7 +91,7 @@ async def test_the_volumes_arrive_together_with_the_last_writes_and_the_old_copi
     assert [await host.rows(name) for name in NAMES] == [{"monday", "last"}] * 2
     assert all(is_in_pool(world.state, name) for name in NAMES)
     assert (quotas.read_usage(data).limit_bytes, host.data.line("data")) == (8 * MIB, line)
-    assert sync_base.read_base(data) == b"base"
+    assert sync_base.read_sync_record(data) == b"base"
     assert not world.state.kept_copies
     assert not [folder for folder in folders if folder.exists()]
     assert not os.listdir(host.pool.root / "tmp")

@@ -14,7 +14,7 @@ from hivemind.machine import findings
 from runtime.node.disks import Disk
 from runtime.volumes.pool import btrfs, image, location, support
 from runtime.volumes.pool import pool as pool_module
-from runtime.volumes.pool.growth import Growth
+from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
 from tests.support.pools import MIB, SMALL, unmount_pool
 from tests.support.small_disk import small_disk
@@ -24,18 +24,18 @@ sizes = st.integers(0, 1 << 26).map(lambda mib: mib * MIB)
 
 @given(sizes, sizes, sizes, sizes, sizes, st.none() | sizes)
 def test_growth_makes_room_but_never_shrinks_the_file_or_fills_the_disk(size, free, disk_free, used, extra, most):
-    growth, free, disk = Growth(max_bytes=most), min(free, size), Disk(size + disk_free + used, disk_free)
+    growth, free, disk = GrowthPolicy(max_bytes=most), min(free, size), Disk(size + disk_free + used, disk_free)
     chosen = growth.choose_size(size, disk, free_bytes=free, extra_bytes=extra)
     assert chosen >= size
     if chosen > size:
         assert Disk(disk.total, disk_free - (chosen - size)).room >= 1
         assert most is None or chosen <= most
-    assert free + chosen - size >= extra + growth.headroom_bytes or chosen == growth.find_largest(size, disk)
+    assert free + chosen - size >= extra + growth.headroom_bytes or chosen == growth.find_max_size(size, disk)
 
 
 def test_the_setting_never_leaves_a_pool_behind(tmp_path):
     data, first, second = (tmp_path / name for name in ("data", "first", "second"))
-    directory = location.find_directory(data)
+    directory = location.get_pool_directory(data)
     for folder in (directory / "root", first, second):
         folder.mkdir(parents=True)
     with pytest.raises(location.PoolElsewhere, match="expected an existing directory"):
@@ -49,7 +49,7 @@ def test_the_setting_never_leaves_a_pool_behind(tmp_path):
         location.apply_pool_dir(data, second)
     aside = (first / "hivemind-pool").rename(tmp_path / "not mounted")
     location.apply_pool_dir(data, first)
-    assert location.is_detached(directory)
+    assert location.is_broken_link(directory)
     with pytest.raises(location.PoolElsewhere, match="move it to"):
         location.apply_pool_dir(data, second)
 
@@ -95,7 +95,11 @@ async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_
 
 
 async def test_no_pool_is_made_on_a_small_disk_over_files_or_for_a_missing_disk(btrfs_pool, tmp_path):
-    small, hiding, detached = btrfs_pool.closed(Growth(reserve_bytes=1 << 60)), btrfs_pool.closed(), btrfs_pool.closed()
+    small, hiding, detached = (
+        btrfs_pool.closed(GrowthPolicy(reserve_bytes=1 << 60)),
+        btrfs_pool.closed(),
+        btrfs_pool.closed(),
+    )
     (hiding.root / "volumes").mkdir(parents=True)
     detached.directory.symlink_to(tmp_path / "disk")
     cases = [(small, "too little free space"), (hiding, "has files")] if not btrfs.is_btrfs(tmp_path) else []
@@ -163,7 +167,9 @@ def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatc
 
 def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tmp_path):
     found = support.detect_support(tmp_path, "tcp://127.0.0.1:2375")
-    note, problem = (findings.evaluate_pool("/data/pool", found, has_data=has_data) for has_data in (False, True))
+    note, problem = (
+        findings.evaluate_storage_pool("/data/pool", found, has_data=has_data) for has_data in (False, True)
+    )
     assert (note.level, problem.level) == ("note", "problem")
     assert "reached over the network" in note.text
 
@@ -184,7 +190,7 @@ async def test_a_folder_of_btrfs_that_is_mounted_alone_gets_a_file(btrfs_pool, t
 async def test_a_pool_that_was_full_has_room_for_small_files(btrfs_pool, monkeypatch):
     monkeypatch.setattr(pool_module, "CHECK_S", 0.1)
     monkeypatch.setattr(pool_module, "_MAINTENANCE_INTERVAL_S", 0.1)
-    pool = await btrfs_pool(Growth(headroom_bytes=768 * MIB, reserve_bytes=64 * MIB, max_bytes=768 * MIB))
+    pool = await btrfs_pool(GrowthPolicy(headroom_bytes=768 * MIB, reserve_bytes=64 * MIB, max_bytes=768 * MIB))
     files = []
     with pytest.raises(OSError, match="No space"):  # noqa: PT012
         while True:

@@ -96,7 +96,7 @@ async def test_subvolumes_that_a_program_has_made_are_in_backups_and_snapshots(h
     btrfs.create_subvolume(data / "inner")
     (data / "inner/row").write_text("row")
     task_id = begin_update(host)
-    await SnapshotTaker(host.provider, host.cleaner, list).take_due(task_id, MOUNTS)
+    await SnapshotTaker(host.provider, host.cleaner, list).take_due_snapshots(task_id, MOUNTS)
     (automatic,) = list_snapshots(host)
     copies = (
         unpack(await host.backup("data"), tmp_path / "read"),
@@ -111,7 +111,7 @@ async def test_a_move_by_an_archive_ends_in_the_pool_if_the_node_has_one(host, b
     for target in (world.join("b", pool=btrfs_pool.closed()), world.join("c")):
         await target.restore("data", await source.backup("data", moving=True), moved=True)
         await source.clean()
-        assert not await source.provider.local_volumes()
+        assert not await source.provider.list_local_volumes()
         assert await target.rows("data") == {"monday"}
         assert btrfs.is_subvolume(await target.mount("data")) is (target.pool is not None)
         source = target
@@ -163,23 +163,23 @@ async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_l
     world, task_id = host.world, begin_update(host)
     (old,) = world.state.tasks.keys() - {task_id}
     taker = SnapshotTaker(host.provider, host.cleaner, list)
-    await taker.take_due(old, MOUNTS)
-    await taker.take_due(task_id, [VolumeMount("data", "/data", read_only=True)])
-    assert len(await host.provider.local_volumes()) == 1
+    await taker.take_due_snapshots(old, MOUNTS)
+    await taker.take_due_snapshots(task_id, [VolumeMount("data", "/data", read_only=True)])
+    assert len(await host.provider.list_local_volumes()) == 1
     world.leaderless = True
     with pytest.raises(VolumeBusy):
-        await taker.take_due(task_id, MOUNTS)
+        await taker.take_due_snapshots(task_id, MOUNTS)
     world.leaderless = False
 
     host = world.bring_back(host)
     await host.clean()
     for row in ("first start", "second start"):
-        await SnapshotTaker(host.provider, host.cleaner, list).take_due(task_id, MOUNTS)
+        await SnapshotTaker(host.provider, host.cleaner, list).take_due_snapshots(task_id, MOUNTS)
         (await host.mount("data") / row).touch()
 
     (name,) = list_snapshots(host)
     assert await host.rows(name) == {"monday"}
-    assert (len(await host.provider.local_volumes()), len(world.state.kept_copies)) == (2, 0)
+    assert (len(await host.provider.list_local_volumes()), len(world.state.kept_copies)) == (2, 0)
 
 
 async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(host, monkeypatch):
@@ -189,10 +189,10 @@ async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(h
     task_id, taker = begin_update(host), SnapshotTaker(host.provider, host.cleaner, list)
     monkeypatch.setattr(btrfs, "snapshot", refuse)
     with pytest.raises(EngineError, match=r"No space left.*volumes.update_snapshots 0") as raised:
-        await taker.take_due(task_id, MOUNTS)
+        await taker.take_due_snapshots(task_id, MOUNTS)
     assert not raised.value.temporary
     host.world.feed.accepted(c.SetSetting("volumes.update_snapshots", 0))
-    await taker.take_due(task_id, MOUNTS)
+    await taker.take_due_snapshots(task_id, MOUNTS)
     assert not host.world.state.update_snapshots
 
 
@@ -213,16 +213,16 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
     assert (await stranger.take_for_hooks(), await owner.take_for_hooks()) == (True, False)
     world.leaderless = False
     with pytest.raises(VolumeBusy, match="waits for the snapshot of volume data on node a"):
-        await stranger.take_due(hook.id, [])
+        await stranger.take_due_snapshots(hook.id, [])
 
     if is_full:
         monkeypatch.setattr(host.provider, "create_from", refuse)
     assert await owner.take_for_hooks()
     if is_full:
         with pytest.raises(EngineError, match="No space left"):
-            await stranger.take_due(hook.id, [])
+            await stranger.take_due_snapshots(hook.id, [])
     else:
-        await stranger.take_due(hook.id, [])
+        await stranger.take_due_snapshots(hook.id, [])
         assert [await host.rows(name) for name in list_snapshots(host)] == [{"monday"}]
 
 
@@ -264,9 +264,9 @@ async def test_a_deploy_waits_for_the_snapshot_of_another_node_but_never_fails_w
     async with trio.open_nursery() as nursery:
         nursery.start_soon(take)
         await creating.wait()
-        await starter.take_due(task_id, [])
+        await starter.take_due_snapshots(task_id, [])
         (await host.mount("data") / "migrated").touch()
         started.set()
     assert [await host.rows(name) for name in list_snapshots(host)] == ([] if fault else [{"monday"}])
-    assert len(await host.provider.local_volumes()) == (1 if fault else 2)
+    assert len(await host.provider.list_local_volumes()) == (1 if fault else 2)
     assert bool(world.state.stack_deploys["default/1"].warnings) == bool(fault)

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.formats.compose.loader.loading import Folder
+from api.formats.compose.loader.loading import VolumeFolder
 from hivemind.deploying.folder_archives import index_folder
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.results import VolumeBusy
@@ -65,7 +65,7 @@ def read(top):
 class Pair:
     def __init__(self, top, files, **folder):
         self.local, self.volume = top / "local", top / "volume/_data"
-        self.folder = Folder(self.local, **folder)
+        self.folder = VolumeFolder(self.local, **folder)
         self.local.mkdir()
         self.volume.mkdir(parents=True)
         write(self.local, files)

@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from api.formats.compose.traefik.url_patterns import ANY_SUFFIX, Unreadable, UrlPattern
-from consensus.model.expansion import limit_document
+from consensus.model.expansion import limit_document_expansion
 
 SCHEMES = ("^https?://", "^(https?)://", "^(http|https)://", "https://", "^http://", "^https?:\\/\\/")
 HOSTS = (
@@ -28,7 +28,7 @@ REPLACEMENTS = ("https://b.test/${1}", "${1}://www.${2}", "https://$1$2$3", "$0/
 RESTS = ("x", "app", "app/", "a/1?q=2", "z/app")
 
 
-@limit_document("patterns")
+@limit_document_expansion("patterns")
 def substitute(regex, url, replacement="$1"):
     return UrlPattern(regex).substitute(url, replacement)
 
