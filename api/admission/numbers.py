@@ -222,6 +222,7 @@ def _check_field_combinations(value: Any, path: str) -> Iterator[str]:
         period_s = next_due_s(value.schedule, "UTC", first_s) - first_s if math.isfinite(first_s) else math.inf
         if _HOUR_S <= value.keep.age_s < period_s < math.inf:
             yield (
-                f"{path}keep.age: {format_duration(value.keep.age_s)} is less than the {format_duration(period_s)} between"
+                f"{path}keep.age: {format_duration(value.keep.age_s)} is less than the"
+                f" {format_duration(period_s)} between"
                 " two backups, so only the newest three are kept"
             )

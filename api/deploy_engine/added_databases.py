@@ -80,7 +80,8 @@ def _check_new_database(state: State, stack: str, name: str, given: DatabaseChan
     volume = find_row_by_name(state, "volumes", stack, name_data_volume(name))
     if volume is not None and volume.labels.get(ENGINE_LABEL) != given.engine:
         raise Conflict(
-            f"services.{name}: volume {name_data_volume(name)} exists, and is not from an added {given.engine} database;"
+            f"services.{name}: volume {name_data_volume(name)} exists, and is not from an added"
+            f" {given.engine} database;"
             " choose another name"
         )
 

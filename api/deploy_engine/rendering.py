@@ -169,7 +169,8 @@ async def _replace_secret_values(
         why = "until all nodes are upgraded"
         if references:
             raise Conflict(
-                f"{describe_unresolved(references)}: the files refer to secret variables, which cannot be filled in {why}"
+                f"{describe_unresolved(references)}: the files refer to secret variables, which cannot be"
+                f" filled in {why}"
             )
         return _add_plain_text_note(wanted, why), {}, {}
     referenced = {value for _, value in provenance.referenced}

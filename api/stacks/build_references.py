@@ -64,7 +64,8 @@ def substitute_build_secrets(request: BuildRequest, values: Mapping[str, str]) -
     masked += (values[name] for text in texts for name in list_variables(text) if name in values)
     if missing:
         raise UnresolvedReference(
-            f"{describe_unresolved(missing)}. Set each with `hivemind env set --secret NAME=VALUE -n {request.namespace}`,"
+            f"{describe_unresolved(missing)}. Set each with"
+            f" `hivemind env set --secret NAME=VALUE -n {request.namespace}`,"
             " or write the value itself there"
         )
     try:

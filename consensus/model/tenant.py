@@ -230,7 +230,8 @@ def describe_exceeded_quotas(before: Use, after: Use, quotas: Quotas) -> str:
         old, new = getattr(before, name), getattr(after, name)
         if most is not None and new > max(old, most):
             exceeded.append(
-                f"{noun}: {_format_quota_amount(name, old)} of {_format_quota_amount(name, most)} in use, {_format_quota_amount(name, new - old)} more needed"
+                f"{noun}: {_format_quota_amount(name, old)} of {_format_quota_amount(name, most)} in use,"
+                f" {_format_quota_amount(name, new - old)} more needed"
             )
     return "; ".join(exceeded)
 

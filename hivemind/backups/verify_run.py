@@ -114,7 +114,8 @@ class RestoreTestRun:
         if chosen.cursor:
             await reader.read_data(chosen.names)
             message = (
-                f"not started: the download budget allows {format_size(chosen.size_bytes)} of {format_size(total_bytes)},"
+                f"not started: the download budget allows {format_size(chosen.size_bytes)} of"
+                f" {format_size(total_bytes)},"
                 f" and the next tests read the rest; `hivemind backup verify {stack}` tests everything now"
             )
             result = RestoreTestResult("data_verified", message, cursor=chosen.cursor)

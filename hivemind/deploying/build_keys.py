@@ -51,7 +51,10 @@ def list_ignored_key_warnings(place: str, given: Mapping[str, Any]) -> Iterator[
         yield f"{place}.dockerfile: ignored beside dockerfile_inline; docker compose refuses both together"
     for entry in given.get("cache_from") or ():
         if not _find_cache_image(entry):
-            yield f"{place}.cache_from: type={_parse_cache_entry(entry).get('type', '')} is ignored: nodes read only images"
+            yield (
+                f"{place}.cache_from: type={_parse_cache_entry(entry).get('type', '')} is ignored: nodes read"
+                " only images"
+            )
     if any(_parse_cache_entry(entry).get("type") != "inline" for entry in given.get("cache_to") or ()):
         yield f"{place}.cache_to: ignored: the node that builds keeps its cache"
     if given.get("isolation", "default") not in ("default", ""):

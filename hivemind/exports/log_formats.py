@@ -209,7 +209,10 @@ def encode_syslog(parts: Sequence[LogChunk], source: str) -> Iterator[bytes]:
         data = f'[hivemind@{_ENTERPRISE} namespace="{_escape_syslog_param(origin.namespace)}" id="{_escape_syslog_param(origin.id)}"]'
         for line in part.lines:
             priority = 8 + map_severity(origin, line.stream)[1]  # facility 1: user-level messages
-            head = f"<{priority}>1 {_format_rfc3339(to_nanoseconds(line.timestamp_s))} {host} {app[:48]} {process} - {data} "
+            head = (
+                f"<{priority}>1 {_format_rfc3339(to_nanoseconds(line.timestamp_s))} {host} {app[:48]}"
+                f" {process} - {data} "
+            )
             for piece in _split_utf8(line.text, SYSLOG_BYTES - len(head)):
                 yield head.encode() + piece
 

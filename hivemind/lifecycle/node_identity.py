@@ -81,7 +81,8 @@ async def obtain_identity(
     if not may_join:
         raise StartupError(
             f"the certificate of node {identity.node_id!r} has expired: start it with --join and --token to renew it,"
-            f" or set this machine's clock if {_format_date(now_s())} is not today's date. If no other node runs, renew it"
+            f" or set this machine's clock if {_format_date(now_s())} is not today's date. If no other"
+            " node runs, renew it"
             f" with `hivemind admin renew --from {shlex.quote(str(config.data_dir))}`"
         )
     log.warning(
@@ -117,7 +118,8 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
     await clones.refuse_clone(identity, Claim(boot_id, config.advertise, config.peer_port), config.data_dir, nodes)
     if expired and seeds.clock_is_ahead(met.values(), now_s):
         raise StartupError(
-            f"this machine's clock says {_format_date(now_s)}, but then the certificates of running members would have expired:"
+            f"this machine's clock says {_format_date(now_s)}, but then the certificates of running"
+            " members would have expired:"
             " set the clock"
         )
     if config.join:

@@ -88,7 +88,7 @@ class WalArchive:
         await self._open_store(self.owner).clear([], lambda name: name.startswith(self.owner))
 
     async def read_catalog(self) -> Catalog:
-        # # List the WAL objects first. A backup is stored before its `Base` object, so every listed `Base` then has its
+        # List the WAL objects first. A backup is stored before its `Base` object, so every listed `Base` then has its
         # backup listed too.
         stored, backups = await self._list_objects(), await self.list_backups()
         entries = (entry for each in stored if (entry := parse_entry(each.name)) is not None)
@@ -137,7 +137,7 @@ class WalArchive:
         except ArchiveError as error:
             raise ObjectDamaged(entry, error) from error
         except sealing.SealBroken as error:
-            # # The key fingerprint in the object's name shows that the passphrase is correct, so the data is damaged.
+            # The key fingerprint in the object's name shows that the passphrase is correct, so the data is damaged.
             raise ObjectDamaged(entry, "it cannot be decrypted") from error
         if isinstance(entry, Chunk) and len(data) != entry.end - entry.start:
             raise ObjectDamaged(entry, f"it has {len(data)} bytes")

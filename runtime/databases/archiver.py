@@ -136,7 +136,7 @@ class Archiver:
 
     async def run(self) -> None:
         """Archive the WAL until cancelled. Raises SessionLost, wrapped in an exception group."""
-        # # Disable the store's retries: the archiver has its own backoff, and reports every failure.
+        # Disable the store's retries: the archiver has its own backoff, and reports every failure.
         with fail_fast():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._poll_loop)
@@ -160,7 +160,7 @@ class Archiver:
             try:
                 await (self.prune() if has_new_base else self.review())
             except StoreError as error:
-                # # As with backups, the access key may lack delete permission. That must not stop archiving.
+                # As with backups, the access key may lack delete permission. That must not stop archiving.
                 log.warning(
                     "old_wal_not_deleted" if has_new_base else "wal_not_listed", slot=self._slot, reason=str(error)
                 )
@@ -318,7 +318,7 @@ class Archiver:
 
     async def _load_target_state(self) -> _TargetState:
         """List the target, and determine the WAL position at which to resume uploading."""
-        # # Create the slot first, so that the server retains its WAL even while the target is unreachable.
+        # Create the slot first, so that the server retains its WAL even while the target is unreachable.
         kept_from = floor_to_segment(await self._server.ensure_slot(self._slot), self._segment_bytes)
         archive, timelines = self._deps.open_archive(), await self._server.list_timelines()
         history = await archive.name_history(self._deps.line, self._server.facts.system)
@@ -379,7 +379,7 @@ class Archiver:
                 f"the server no longer had WAL that the target lacks, so some points in time{since} cannot be restored"
             )
         if self._last_run is None:
-            # # A new archiver has no earlier listing to compare with, but can detect WAL that no longer connects to a
+            # A new archiver has no earlier listing to compare with, but can detect WAL that no longer connects to a
             # base backup.
             is_cut = last_ms > 0 and not run.has_base
             return (_DAMAGED if run.catalog.damaged else _DELETED) if is_cut else ""
@@ -405,7 +405,7 @@ class Archiver:
             await self._write(run, chunk, await self._read_wal(chunk))
             run.position = end
             await self._server.advance_slot(self._slot, end)
-        # # Write the forks after the WAL: until a timeline has archived WAL, the last seconds are restored from its
+        # Write the forks after the WAL: until a timeline has archived WAL, the last seconds are restored from its
         # parent.
         for each in run.timelines[1:]:
             fork = Fork(run.history, each, floor_to_segment(each.begin, self._segment_bytes))
@@ -439,7 +439,7 @@ class Archiver:
 def _has_usable_base_backup(run: _TargetState) -> bool:
     children = {each.parent: each.begin for each in run.timelines}
     return any(
-        # # Check against the server's timelines, because the `Fork` object may not be uploaded yet.
+        # Check against the server's timelines, because the `Fork` object may not be uploaded yet.
         chain.end[1] >= run.position and chain.base.end <= children.get(chain.base.timeline, math.inf)
         for chain in run.catalog.list_chains(run.history)
     )

@@ -137,7 +137,7 @@ class ArchiverManager:
         }
         if policy is not None and archives_wal(state, data.volume):
             row = get_stack_backup(state, stack)
-            # # `failures` stays 0, because the leader already retries the policy's failed backups.
+            # `failures` stays 0, because the leader already retries the policy's failed backups.
             targets[POLICY_ARCHIVE] = _ArchiveDestination(
                 settings=(policy.created_at_s, policy.access),
                 is_running=row.is_requested or row.running is not None,
@@ -160,7 +160,7 @@ class ArchiverManager:
         if (running := self.archivers.get(name)) is None:
             status = ArchiveStatus(problem=idle or self._get_problem())
         elif problem := self._get_problem():
-            # # The WAL is still being uploaded, but no restore can use it.
+            # The WAL is still being uploaded, but no restore can use it.
             status = replace(running.status, problem=problem)
         else:
             status, progress.since_s = running.status, max(progress.since_s, running.complete_s)
@@ -221,7 +221,7 @@ class ArchiverManager:
         schedules, now_s = self._collect_destinations(), trio.current_time()
         if name not in schedules or any(each.is_running for each in schedules.values()):
             return
-        # # Each new backup expires an older one, so request another only after a failure.
+        # Each new backup expires an older one, so request another only after a failure.
         is_due = name not in self._ordered_s or (
             schedules[name].failures and now_s - self._ordered_s[name] > _BASE_RETRY_S
         )

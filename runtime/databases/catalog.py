@@ -299,7 +299,7 @@ class Catalog:
         return next(self.iterate_chains_to(history, at_s), None)
 
     def _make_retention_predicate(self, history: History, *, is_present: bool) -> Callable[[Entry], bool]:
-        # # Keep the WAL of a base that is marked as damaged, because its backup may be repaired.
+        # Keep the WAL of a base that is marked as damaged, because its backup may be repaired.
         entries = (*self.list_entries(history), *(each for each in list(self.damaged) if each.history == history))
         bases = {each for each in entries if isinstance(each, Base) and self.find_backup(each)}
         first = min((base.start for base in bases), default=0 if is_present else math.inf)
@@ -307,7 +307,7 @@ class Catalog:
         def is_needed(entry: Entry) -> bool:
             if isinstance(entry, Base):
                 return self.find_backup(entry) is not None
-            # # A gap marker is a zero-length chunk, and may lie exactly at the start of a base.
+            # A gap marker is a zero-length chunk, and may lie exactly at the start of a base.
             return max(entry.end, entry.start + 1) > first if isinstance(entry, Chunk) else first < math.inf
 
         return is_needed
@@ -350,7 +350,7 @@ def _build_chain(
             if chunk.start > position or position >= limit:
                 break
             if chunk.end > position:
-                # # Beyond the fork, the failed primary may have archived commits that were never acknowledged.
+                # Beyond the fork, the failed primary may have archived commits that were never acknowledged.
                 position, until_ms = chunk.end, max(until_ms, chunk.until_ms if chunk.end <= limit else 0)
                 taken.append((chunk, until_ms))
         if fork is None or position < limit:

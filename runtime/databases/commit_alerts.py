@@ -72,7 +72,7 @@ class CommitAlerts:
 
     async def reconcile_risk_alert(self, risk: str) -> None:
         """Raise the `database-at-risk` alert, or resolve it if `risk` is empty."""
-        # # Nodes that run an older version would not remove this alert when its app is deleted.
+        # Nodes that run an older version would not remove this alert when its app is deleted.
         if self._deps.get_state().feature_level < OBSERVED_DATABASES:
             return
         await self._match(AlertKind.DATABASE_AT_RISK, Severity.WARNING, risk and f"database {short(self._app)}: {risk}")
@@ -82,7 +82,7 @@ class CommitAlerts:
         problem = Problem(severity, f"app/{self._app}", f"{message} {_HELP}") if message else None
         raised = deps.get_state().alerts.get(kind.get_lifecycle_id(self._app))
         if problem and raised and raised.severity is Severity.CRITICAL and severity is not Severity.CRITICAL:
-            # # Resolve the critical alert first, so that whoever was paged learns that commits are no longer blocked.
+            # Resolve the critical alert first, so that whoever was paged learns that commits are no longer blocked.
             await try_propose(deps.proposer, ResolveAlert(raised.id))
         for command in list(reconcile_alert(deps.get_state(), kind, self._app, problem, clock.now_s())):
             await try_propose(deps.proposer, command)

@@ -45,12 +45,14 @@ def describe_losses(found: AffectedObjects, *, replaces: bool) -> list[str]:
     warnings = []
     if replaces and found.slots:
         warnings.append(
-            f"replication slots are dropped: {_format_name_list(found.slots)}. Their consumers have rows that the restore removes:"
+            f"replication slots are dropped: {_format_name_list(found.slots)}. Their consumers have rows"
+            " that the restore removes:"
             " create the slots again, and have the consumers copy all data again"
         )
     if replaces and found.subscriptions:
         warnings.append(
-            f"subscriptions do not get the changes since the restored time again: {_format_name_list(found.subscriptions)}."
+            "subscriptions do not get the changes since the restored time again:"
+            f" {_format_name_list(found.subscriptions)}."
             " Drop each one, truncate its tables, and create it again"
         )
     if found.unlogged:

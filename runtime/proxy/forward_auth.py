@@ -289,14 +289,16 @@ def render_verifier_frontend(folder: Path, user: str | None) -> Iterator[str]:
 def render_lua_script(targets: Iterable[RouteTarget], folder: Path) -> str:
     """Return the Lua script for the targets that have a verifier, or "" if there are none."""
     routes = [
-        f"  [{_quote_lua_string(name_verifier_backend(target))}] = {_encode_route_as_lua(target, auth, target.verifier)},\n"
+        f"  [{_quote_lua_string(name_verifier_backend(target))}] ="
+        f" {_encode_route_as_lua(target, auth, target.verifier)},\n"
         for target in targets
         if (auth := target.route.forward_auth) is not None and target.verifier is not None
     ]
     if not routes:
         return ""
     return (
-        f"local SOCKET, CHOICE = {_quote_lua_string(f'unix@{folder}/{_SOCKET}')}, {_quote_lua_string(_VERIFIER_HEADER)}\n"
+        f"local SOCKET, CHOICE = {_quote_lua_string(f'unix@{folder}/{_SOCKET}')},"
+        f" {_quote_lua_string(_VERIFIER_HEADER)}\n"
         f"local TIMEOUT_S, REPLY_BYTES = {TIMEOUT_S}, {_REPLY_BYTES}\n"
         f"local FRAMING = {_encode_lua_set(FRAMING_HEADERS)}\n"
         f"local ROUTES = {{\n{''.join(routes)}}}\n{_LUA}"

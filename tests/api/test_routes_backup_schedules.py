@@ -140,7 +140,10 @@ async def test_a_target_with_backups_of_another_cluster(admin: Any, volume: None
     assert (await admin.send("PUT", "/backup-schedules/nightly", moved))[1]["warnings"] == [warning]
 
     state = world.fsm.state
-    own = f"v-20260102T030000Z-1.{compute_schedule_hash(state.cluster.id, state.backup_schedules['nightly'])}.bbbbbbbbbb.tar.zst"
+    own = (
+        "v-20260102T030000Z-1."
+        f"{compute_schedule_hash(state.cluster.id, state.backup_schedules['nightly'])}.bbbbbbbbbb.tar.zst"
+    )
     stored[own] = b"none"
     for method, path, request in (
         ("POST", "/volumes/v/restore", {"schedule": "nightly"}),

@@ -316,7 +316,10 @@ def warn_about_env_file(values: Mapping[str, str], names: Collection[str], stack
     listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
     modes = join_names([name for name in sorted(names) if _DEVELOPMENT_MODE.fullmatch(f"{name}={values[name]}")])
     risk = f", and by {modes} it runs in development mode, which can show visitors its settings" if modes else ""
-    advice = f"`hivemind env set` overrides them, and `{format_build_settings_command(stack)} --ignore-env-file` ignores the file"
+    advice = (
+        f"`hivemind env set` overrides them, and `{format_build_settings_command(stack)} --ignore-env-file`"
+        " ignores the file"
+    )
     return [f"the deploy takes {listed} from .env{risk}; {advice}"] if names else []
 
 

@@ -137,7 +137,10 @@ class PodTranslator:
             return
         for each in conditions:
             if each.key not in _OPERATING_SYSTEM:
-                yield f"{_translate_node_label(each.key)} {_AFFINITY_OPERATORS[each.operator]} ({', '.join(each.values or ())})"
+                yield (
+                    f"{_translate_node_label(each.key)} {_AFFINITY_OPERATORS[each.operator]}"
+                    f" ({', '.join(each.values or ())})"
+                )
 
     def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
         """Return the ports of all containers, which share one address.

@@ -168,7 +168,8 @@ def _check_host_network_traefik(
         labels = get_field(survey.inspections[each.engine_id].container, "Config.Labels") or {}
         if any(name.startswith("traefik.") for name in labels) and labels.get("traefik.enable") != "false":
             text = (
-                f"{_format_container_names(proxies)} would lose its route to {each.name}. Stop Traefik first, so that the labels"
+                f"{_format_container_names(proxies)} would lose its route to {each.name}. Stop Traefik"
+                " first, so that the labels"
                 f" become routes of the stack (`hivemind help move-in`); or pass {ALLOW_DISCONNECT_FLAG}"
             )
             yield Note(f"services.{each.service}", text, refused=True)

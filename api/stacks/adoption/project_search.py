@@ -48,7 +48,8 @@ async def inspect_project(
     project, *more = sorted({each.project or stack for each in found[node_id]})
     if more:
         raise Conflict(
-            f"adopt: projects {_format_name_list([project, *more])} were started from {directory}: name one as the stack"
+            f"adopt: projects {_format_name_list([project, *more])} were started from {directory}: name"
+            " one as the stack"
         )
     try:
         survey = await call.deps.nodes.call(node_id, SURVEY_PROJECT, project)
@@ -83,7 +84,8 @@ def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: 
     own = own or {path for path, names in groups.items() if not (names.isdisjoint(wanted) and directory)}
     if not own:
         raise Conflict(
-            f"adopt: the compose project of this name was started from {_format_name_list(sorted(groups))}, and has none of the"
+            "adopt: the compose project of this name was started from"
+            f" {_format_name_list(sorted(groups))}, and has none of the"
             " file's services. If it is another project, give the stack another name"
         )
     namesakes = [each for each in survey.containers if each.directory not in own]
@@ -162,7 +164,8 @@ async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
             names := (await call_nodes(state, call.deps.nodes, node_id, FIND_VOLUMES, stack))[0].get(node_id)
         ):
             warnings[node_id] = (
-                f"compose project {stack} has Docker volumes on node {node_id} ({_format_name_list(names)}), which this deploy does"
+                f"compose project {stack} has Docker volumes on node {node_id}"
+                f" ({_format_name_list(names)}), which this deploy does"
                 f" not copy. To start with their data, {_RECREATE_HINT}"
             )
 

@@ -121,7 +121,8 @@ def describe_volume_replicas(volumes: Mapping[str, PlannedVolume], *, may_get_co
     for fails_over, how in ((True, "if the first one dies"), (False, "only after `hivemind volume promote`")):
         if names := [name for name, each in copied.items() if each.fails_over == fails_over]:
             yield (
-                f"A second node keeps a replica of {_format_volume_names(names)}, and takes over {how}. That takes the space"
+                f"A second node keeps a replica of {_format_volume_names(names)}, and takes over {how}."
+                " That takes the space"
                 " twice, and writes are slower in the storage pool."
             )
     for database in filter(None, (each.database for each in copied.values())):
@@ -152,7 +153,8 @@ def describe_failover_data_loss(wanted: DesiredObjects, volumes: Mapping[str, Pl
         limit = f", and up to {limit_s:g} s in an automatic failover" if limit_s else ""
         mismatch = " A database may then refer to files that are missing." if len(volumes) > 1 else ""
         yield (
-            f"A failover can lose the latest writes to the files in {_format_volume_names(lagging)}: usually those of a few"
+            f"A failover can lose the latest writes to the files in {_format_volume_names(lagging)}:"
+            " usually those of a few"
             f" seconds{limit}.{mismatch}"
         )
         if any(app.routes for app in wanted.apps.values()):
@@ -162,7 +164,9 @@ def describe_failover_data_loss(wanted: DesiredObjects, volumes: Mapping[str, Pl
 def describe_pool(state: State, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
     if pooled := [name for name, each in volumes.items() if each.is_pooled and not each.is_copied]:
         uses = "updates and backups" if get_snapshot_limit(state) else "backups"
-        yield f"The storage pool holds {_format_volume_names(pooled)}, so {uses} get snapshots. Writes are slower there."
+        yield (
+            f"The storage pool holds {_format_volume_names(pooled)}, so {uses} get snapshots. Writes are slower there."
+        )
     if plain := [name for name, each in volumes.items() if not each.is_pooled]:
         yield f"No storage pool holds {_format_volume_names(plain)}, so updates and backups get no snapshots."
 

@@ -268,7 +268,8 @@ class _ManualChangeMerger:
         if change is None or not isinstance(merged, AppSpec):
             return merged
         self.warnings += [
-            f"{format_route(route)} is not only a setting: if the stack's files have it, the next deploy serves it again,"
+            f"{format_route(route)} is not only a setting: if the stack's files have it, the next deploy"
+            " serves it again,"
             f" with only their guards. To prevent that, run `hivemind set {name} -n {self._stack} --remove"
             f" routes.{make_route_key(route)}`"
             for route in filter(change.removes, merged.routes)

@@ -63,7 +63,8 @@ def describe_damage(row: StackBackup) -> str:
     if not points:
         return ""
     return (
-        f"stack {stack} has damaged recovery points ({format_truncated_list(points)}): {damaged[points[0]]}. Put the objects back"
+        f"stack {stack} has damaged recovery points ({format_truncated_list(points)}):"
+        f" {damaged[points[0]]}. Put the objects back"
         f" from a copy, or delete each point with `hivemind backup rm {stack} {points[0]}`. With `--salvage`, a restore"
         " or an export returns the intact files"
     )
@@ -73,7 +74,8 @@ def describe_orphan_snapshots(stack: str, report: CheckReport) -> str:
     if not report.orphans:
         return ""
     return (
-        f"stack {stack} has snapshots without a manifest ({format_truncated_list(report.orphans)}). They are kept, and restic"
+        f"stack {stack} has snapshots without a manifest ({format_truncated_list(report.orphans)}). They"
+        " are kept, and restic"
         " may be able to restore them. Put the manifests back from a copy, or delete each point's data with"
         f" `hivemind backup rm {stack} {report.orphans[0]}`"
     )

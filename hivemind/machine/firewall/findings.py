@@ -83,7 +83,10 @@ def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Seq
     if dropped:
         blocking = [obstacle for obstacles in dropped.values() for obstacle in obstacles]
         senders = f" ({_format_addresses(refused)})" if refused else ""
-        text = f"{_describe_firewalls(blocking)} drops {format_ports(list(dropped))} from {door.users}{senders} on {door.link}"
+        text = (
+            f"{_describe_firewalls(blocking)} drops {format_ports(list(dropped))} from {door.users}{senders}"
+            f" on {door.link}"
+        )
         advice = _format_commands(_list_open_port_commands(door, dropped))
         yield Finding("firewall", door.if_closed, text, advice if door.is_public else f"{_FOR_EACH} {advice}")
     for reason, ports in doubts.items():

@@ -140,7 +140,8 @@ def _plan(
         else:
             advice = references.advise_for_spec(spec.namespace, own)
         message = (
-            f"{noun} {key} has the {references.describe_unresolved(own)}, so it uses publicly known text in place of a secret."
+            f"{noun} {key} has the {references.describe_unresolved(own)}, so it uses publicly known text"
+            " in place of a secret."
             " First change each password or key that the application has stored, such as that of a database or an"
             f" admin account: a deploy does not change those. Then deploy the new values. {advice}"
         )
