@@ -69,7 +69,8 @@ class AsyncAccessMethods(AsyncOperations):
         """Delete a user.
 
         Automations that the user owns are stopped, with an alert, if they run external code, send data out or have
-        node access. You become the owner of the user's other automations. `warnings` names each affected object.
+        node access. The caller becomes the owner of the user's other automations. `warnings` names each affected
+        object.
         """
         return typed(await self.delete(f"/users/{path_part(user_id)}", hand_to=hand_to), models.Done)
 

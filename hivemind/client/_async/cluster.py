@@ -106,7 +106,7 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.delete(f"/config/{path_part(key)}"), models.Done)
 
     async def cluster_keys(self, **query: Scalar) -> Page[models.GossipKey]:
-        """List the gossip keys, those in use first."""
+        """List the gossip keys, with the keys in use first."""
         return await self.list_of("/cluster/keys", "keys", models.GossipKey, query)
 
     async def install_cluster_key(self, key: str | None = None) -> models.GossipKeyChanged:

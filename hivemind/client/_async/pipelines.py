@@ -145,7 +145,7 @@ class AsyncPipelineMethods(AsyncOperations):
         )
 
     async def rerun_pipeline(self, pipeline_id: str, run_id: str) -> models.Trigger:
-        """Start a run with the commit of an earlier one, and the current settings of the pipeline."""
+        """Start a run with the commit of an earlier run, and the current settings of the pipeline."""
         return typed(
             await self.post(f"/cicd/pipelines/{path_part(pipeline_id)}/runs/{path_part(run_id)}/rerun"), models.Trigger
         )

@@ -17,8 +17,8 @@ class AsyncStackUndoMethods(AsyncOperations):
     ) -> models.StackUndo:
         """Undo the last change of a stack's code or settings, without a build.
 
-        Databases added with `hivemind database add`, their passwords, volumes, domains and route guards are not
-        rolled back.
+        Databases added with `hivemind database add`, their passwords, volumes, domains and the access controls of
+        routes are not rolled back.
         """
         body = given({"deploy": deploy, "dry_run": dry_run, "timeout": timeout})
         return typed(await self.post(f"/stacks/{path_part(name)}/undo", body), models.StackUndo)

@@ -104,7 +104,7 @@ class SyncClusterMethods(SyncOperations):
         return typed(self.delete(f"/config/{path_part(key)}"), models.Done)
 
     def cluster_keys(self, **query: Scalar) -> Page[models.GossipKey]:
-        """List the gossip keys, those in use first."""
+        """List the gossip keys, with the keys in use first."""
         return self.list_of("/cluster/keys", "keys", models.GossipKey, query)
 
     def install_cluster_key(self, key: str | None = None) -> models.GossipKeyChanged:

@@ -13,14 +13,14 @@ class SyncDatabaseLoginMethods(SyncOperations):
     """The operations of database logins."""
 
     def database_login(self, name: str) -> models.DatabaseLogin:
-        """Get the connection details of an added database.
+        """Get the connection details of a database added to a stack.
 
         They include the commands that connect a local client and import a dump.
         """
         return typed(self.get(f"/databases/{path_part(name)}/login"), models.DatabaseLogin)
 
     def database_url(self, name: str) -> models.DatabaseUrl:
-        """Reveal the URL of an added database, including its password.
+        """Reveal the URL of a database added to a stack, including its password.
 
         The request is recorded in the audit log.
         """

@@ -88,7 +88,7 @@ class SyncStackMethods(SyncOperations):
     ) -> models.Stack:
         """Roll back the apps, jobs and network policies that the last deploy has changed.
 
-        The data in volumes stays as it is. Without `failed`, a second request undoes the first.
+        The data in volumes stays as it is. Without `failed`, a second request undoes the first rollback.
         """
         body = given({"checkpoint": checkpoint, "failed": failed})
         return typed(self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)

@@ -93,8 +93,8 @@ class SyncVolumeMethods(SyncOperations):
     ) -> models.VolumeData:
         """Restore a volume from a scheduled backup, by default the newest.
 
-        Restoring an archive requires that no container mounts the volume. A dump is loaded by a command in the app,
-        which must be running.
+        Restoring an archive requires that no container mounts the volume. A database dump is loaded by running a
+        command in the app's container, so the app must be running.
         """
         body = given({"schedule": schedule, "backup": backup, "node": node, "require_undo": require_undo})
         return typed(self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
@@ -165,7 +165,7 @@ class SyncVolumeMethods(SyncOperations):
         )
 
     def undo_volume(self, name: str, *, kept_copy: str | None = None) -> models.Done:
-        """Undo the last restore, rollback, reset or folder deploy of a volume.
+        """Undo the last restore, rollback or reset of a volume, or the last deploy of a folder into it.
 
         Outside the storage pool, the undo of a deploy reverts only the files that the deploy changed. The volume's
         apps restart with the previous data. The current data is retained as well, so a second undo returns to it.

@@ -15,7 +15,7 @@ class AddressCandidate(Struct, frozen=True, kw_only=True):
         state: a `standby` node can take over the address. A `drained` or `unfit` node does so only as a last resort, if
             at all.
         interface: the network interface on which the node has, or would have, the address.
-        message: the reason for the state. For the node that holds the address, its problem, if any.
+        message: the reason for the state. For the node that holds the address, any problem that it reports.
     """
 
     node_id: str

@@ -29,7 +29,7 @@ class Port(Struct, frozen=True, kw_only=True):
     """A port of a container.
 
     Attributes:
-        node_port: the port at the container's `ip_address`, once it runs.
+        node_port: the port on which the container is reachable at its `ip_address`; null until the container runs.
     """
 
     container_port: int
@@ -190,8 +190,8 @@ class AppContainer(Struct, frozen=True, kw_only=True):
         unchecked: true if the container serves traffic without a health check. Omitted if false.
         message: a human-readable reason why the container is not running.
         findings: machine-readable diagnoses from the container's node.
-        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
-            the restart for that exit.
+        unexpected_restarts: the number of restarts since the container last exited cleanly (code 0 after a stable run).
+            The restart that followed the clean exit is not counted.
         revision: the revision in the app's history that it runs, or null for a revision that is still being rolled out.
         standby: whether it belongs to the idle set of a blue-green deployment, which gets no requests.
         retired: whether it is being removed. Omitted if false.
@@ -428,7 +428,8 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
     """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
-        entry: the ID of its history entry. `deploy` is null for a build that has submitted no deploy.
+        entry: the ID of its history entry. `deploy` is the deploy's number, or null for a build that has submitted no
+            deploy.
         service: null if no service is at fault.
         message: one sentence. `details` has further facts, such as a failed rollback.
         logs: the last lines of the container or build; null without the permission `logs:read`.
@@ -436,7 +437,7 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
         also_failed: the services with a failure of their own.
         site: whether the domains and published ports are served now; `none` if the stack has none. It is null if a
             later deploy has followed, or if a service is down after the rollback.
-        outcome: the effect on the stack and its site, in words.
+        outcome: a human-readable description of the effect on the stack and its site.
         alerts: the IDs of the raised alerts that this failure has caused.
     """
 
@@ -480,8 +481,8 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
     Attributes:
         run_id: the run of the stack's pipeline that submitted the deploy.
         rollback_to: for a rollback, the number of the deploy that it restores. Null if it undoes the previous deploy.
-        settings: the settings that the deploy changes, such as ``variable DEBUG``. Such a deploy reuses the running
-            code.
+        settings: the settings that the deploy changes, such as ``variable DEBUG``. A deploy that changes settings
+            reuses the running code.
     """
 
     kind: str
@@ -725,8 +726,8 @@ class Container(Struct, frozen=True, kw_only=True):
         retired: whether it is being removed.
         message: a human-readable reason for its state.
         findings: machine-readable diagnoses of the main container, from its node.
-        unexpected_restarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
-            the restart for that exit.
+        unexpected_restarts: the number of restarts since the container last exited cleanly (code 0 after a stable run).
+            The restart that followed the clean exit is not counted.
     """
 
     id: str

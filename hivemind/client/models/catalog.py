@@ -105,7 +105,8 @@ class TemplateLogin(Struct, frozen=True, kw_only=True):
 
 
 class Installation(Struct, frozen=True, kw_only=True):
-    """The plan or the result of a template installation. The fields from `objects` on are as for a stack deploy.
+    """The plan or the result of a template installation. `objects`, `warnings`, `deferred`, `checkpoint` and
+    `deploy` mean the same as in the response to a stack deploy.
 
     Attributes:
         name: the stack's name.
@@ -173,7 +174,9 @@ class TemplateStacks(Struct, frozen=True, kw_only=True):
 
 
 class TemplateUpgrade(Struct, frozen=True, kw_only=True):
-    """The plan or the result of an upgrade. The fields from `objects` on are as for a stack deploy."""
+    """The plan or the result of upgrading a template's stack to newer images. `objects`, `warnings`, `deferred`,
+    `checkpoint` and `deploy` mean the same as in the response to a stack deploy.
+    """
 
     name: str
     message: str

@@ -9,7 +9,7 @@ from msgspec import Struct, field
 
 
 class NodeUpgrade(Struct, frozen=True, kw_only=True):
-    """One node's part in a cluster upgrade.
+    """One node's progress in a cluster upgrade.
 
     Attributes:
         method: how Hivemind was installed: script, deb, uv, container, clone or other; "" if the node's version does

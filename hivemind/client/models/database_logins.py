@@ -14,7 +14,7 @@ class DatabaseCommand(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseLogin(Struct, frozen=True, kw_only=True):
-    """The connection details of an added database, without its password.
+    """The connection details of a database added to a stack, without its password.
 
     Attributes:
         url: the URL that the stack's services use, with ``***`` as the password.
@@ -38,8 +38,8 @@ class DatabaseLogin(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUrl(Struct, frozen=True, kw_only=True):
-    """The URL of an added database, including its password. `local_url` is the URL to use while the `port-forward`
-    command from the connection details runs.
+    """The URL of a database added to a stack, including its password. `local_url` is the URL to use while the `port-
+    forward` command from the connection details runs.
     """
 
     url: str

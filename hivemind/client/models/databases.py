@@ -82,7 +82,8 @@ class RestoreRange(Struct, frozen=True, kw_only=True):
     Attributes:
         is_present: whether the range belongs to the database's current data. Other ranges are from before a restore or
             an upgrade, or from another cluster.
-        history: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new one.
+        history: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new
+            history.
         is_latest: whether a restore to ``latest`` uses this range. It is false for all ranges if the history must be
             named explicitly.
         cluster_id: where the server ran at the history's last base backup; null if unknown.
@@ -121,7 +122,8 @@ class DatabaseRestore(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the app that has the restored data, which is in `volume`.
         backup: the base backup on which the WAL was replayed.
-        warnings: warnings about damaged backups that were skipped, and about other data that the user may have meant.
+        warnings: warnings about damaged backups that were skipped, and about other data histories that the user may
+            have meant to restore.
     """
 
     name: str

@@ -28,7 +28,7 @@ class Domain(Struct, frozen=True, kw_only=True):
     """A domain, with the apps that have routes on it.
 
     Attributes:
-        namespace: the namespace of its apps. If they are in several namespaces, that of the first app.
+        namespace: the namespace of its apps. If they are in several namespaces, the first app's namespace.
         url: the shortest URL that the domain serves.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.

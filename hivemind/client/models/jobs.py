@@ -59,7 +59,7 @@ class JobDetail(Job, frozen=True, kw_only=True):
     """A job with its spec.
 
     Attributes:
-        spec: a body of ``PUT /jobs/{name}``.
+        spec: a valid request body for ``PUT /jobs/{name}``.
     """
 
     spec: dict[str, Any] = field(default_factory=dict)
@@ -69,7 +69,7 @@ class Run(Struct, frozen=True, kw_only=True):
     """A run of a job.
 
     Attributes:
-        succeeded: how many of `completions` containers have succeeded.
+        succeeded: how many containers have succeeded, out of the required number `completions`.
         active: the number of containers that run.
         failures: the number of failed attempts.
         retry_at: when the next attempt after a failed one starts.

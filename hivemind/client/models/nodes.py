@@ -75,7 +75,8 @@ class Recovery(Struct, frozen=True, kw_only=True):
     """The backup from which a volume could be recovered with the least data loss if its node were lost.
 
     Attributes:
-        kind: `archive` for a database's WAL archive, `files`, `dump`, or `point` for a recovery point.
+        kind: `archive` (a database's WAL archive), `files` (a file backup), `dump` (a database dump), or `point` (a
+            recovery point of the whole stack).
         schedule: the name of the backup schedule. Empty for the cluster's backup repository.
         data_at: the time of the backup's data. Null for a WAL archive that is up to date.
         message: a human-readable summary, including what would be lost.
@@ -101,8 +102,9 @@ class LastFailover(Struct, frozen=True, kw_only=True):
 
     Attributes:
         data_at: the time up to which the replica had the data.
-        lag_s: the seconds of writes that were lost if the former writer's machine died.
-        most_lost_s: the seconds of writes that were lost if that machine was only partitioned, and continued to serve.
+        lag_s: how many seconds of writes were lost, assuming that the former writer's machine crashed.
+        most_lost_s: how many seconds of writes were lost, assuming that the machine was only partitioned and kept
+            serving.
         lossless_databases: the databases that lost no acknowledged commit. The loss estimates apply only to other
             files.
         kept_responses: whether all writes acknowledged by routes with `durable_responses` survived.
@@ -177,12 +179,13 @@ class Replication(Struct, frozen=True, kw_only=True):
     """The replication status of a volume. Volumes that are mounted together share the same status.
 
     Attributes:
-        wanted: the desired number of nodes with the data, including the writer. The highest setting among the volumes
-            applies.
+        wanted: the desired number of nodes with the data, including the writer. Among volumes that are mounted
+            together, the highest setting applies.
         ready: how many of those nodes are `writing` or `ready`.
         writer: the node whose containers use the volume. Null until the volume has a node.
         copied_with: the other volumes that are replicated at the same instant as this one, and that move with it.
-        max_loss: the acceptable data loss in seconds. The lowest setting among the volumes applies.
+        max_loss: the acceptable data loss in seconds. Among volumes that are mounted together, the lowest setting
+            applies.
         fenced: whether the writer's containers stop serving when their node is cut off.
         auto_failover: whether a replica would take over automatically, as far as is currently known.
         manual_because: why no replica would take over automatically.
@@ -208,7 +211,7 @@ class ReplicationProgress(Struct, frozen=True, kw_only=True):
 
     Attributes:
         stage: `moving` into the storage pool, `syncing` a replica, `preparing` during the short steps before and after
-            those, `starting` its apps, or `blocked` if waiting will not help.
+            a move or sync, `starting` its apps, or `blocked` if waiting will not help.
     """
 
     stage: str
@@ -383,7 +386,8 @@ class Node(_NodeFacts, frozen=True, kw_only=True):
 
 
 class DrainRemaining(Struct, frozen=True, kw_only=True):
-    """A container, unmounted replicated volume, cloud floating IP or operation that remains on a draining node.
+    """Something that remains on a draining node: a container, a volume, a cloud floating IP or an operation. A
+    volume is listed only if it is replicated and not mounted.
 
     Attributes:
         id: the container's ID, the volume's name, or the IP address.
@@ -409,8 +413,8 @@ class Drain(Struct, frozen=True, kw_only=True):
     """The progress of a drain: `done` of `total` containers have left the node.
 
     Attributes:
-        copies: messages about the node's replicas of other nodes' volumes, and about its undo data. These do not hold
-            up the drain, but `leave` and the deletion of a cloud machine wait for them.
+        copies: messages about the node's replicas of other nodes' volumes, and about data that it retains for undo.
+            These do not hold up the drain, but `hivemind leave` and the deletion of a cloud machine wait for them.
     """
 
     total: int
@@ -589,9 +593,9 @@ class Health(Struct, frozen=True, kw_only=True):
     """The health of the cluster.
 
     Attributes:
-        status: ``degraded`` while a component is not healthy, a component of a daemon is failing, or an alert is
-            critical; ``unhealthy`` if there is no leader, or if this node's copy of the state has diverged from the
-            others.
+        status: ``degraded`` while any node, container or service is not healthy, a component of a daemon is failing, or
+            an alert is critical; ``unhealthy`` if there is no leader, or if this node's copy of the state has diverged
+            from the others.
         stale: whether the node has no leader. In that case containers and services are ``unknown``, the alerts are the
             last ones that it received, and only the nodes that it hears from by gossip count as healthy.
     """

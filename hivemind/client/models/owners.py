@@ -13,10 +13,10 @@ class Owned(Struct, frozen=True, kw_only=True):
         name: the object's name. For image updates it is the app's name, and for an export ``logging`` or ``tracing``.
         namespace: null if the object belongs to the whole cluster.
         owner: the user on whose behalf it acts. Null if that user was deleted, or if the object predates ownership.
-        node_power: whether it has node access.
+        node_power: whether it has host-level privileges on the nodes (node access).
         granted_by: the user who granted it node access, or null.
-        chosen_by: for each field that sets where it sends data or gets code from, the user who last changed that field,
-            or null if the user was deleted. The automation also stops if one of these users is deleted or lacks the
+        chosen_by: maps each field that names a data destination or code source to the user who last changed it, or to
+            null if that user was deleted. The automation also stops if one of these users is deleted or lacks the
             permissions.
         responsible: all the users in `owner`, `granted_by` and `chosen_by`.
         stopped: why it is stopped and how to fix that, or null if it is active.

@@ -24,7 +24,7 @@ class RestoreVolume(Struct, frozen=True, kw_only=True):
 
     Attributes:
         source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy
-            retained for an undo, or nowhere.
+            retained for an undo, or no source, which leaves the volume empty.
         latest_commits: whether a managed database also replays the commits that were archived after the recovery point.
         data_at: the time of the restored data, including those commits once they are replayed.
     """

@@ -174,10 +174,12 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     Attributes:
         status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
             `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
-            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `unapplied`
-            if it lacks another commit, a domain or a setting; `running`.
+            `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back to an earlier commit;
+            `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a setting is not deployed
+            yet; `running`.
         tone: the style in which to display the status.
-        message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
+        message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
+            is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
         reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
@@ -196,7 +198,7 @@ class Stack(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: ``running`` if all apps are running or have completed successfully, and otherwise the status of the
-            first other app. It is ``scaled_down`` if all apps are stopped, ``partly_stopped`` if some are, and
+            first app that is not. It is ``scaled_down`` if all apps are stopped, ``partly_stopped`` if some are, and
             ``degraded`` while responses on its domains fail or are slow. A git stack without apps is ``deploying``,
             ``failed`` or ``empty``, depending on its last run. A stack that has only settings is ``empty``. A stack
             that is adopting a Compose project is ``deploying`` or ``failed`` until it has apps.
@@ -205,8 +207,8 @@ class Stack(Struct, frozen=True, kw_only=True):
         source: the git repository that the stack is deployed from, or null.
         urls: the URLs of up to ten of its routes, excluding redirects.
         message: why requests to its domains fail. Empty if they do not.
-        protection: the protection against losing a machine that covers all of its data: ``none``, ``backups``,
-            ``copies`` (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
+        protection: how all of its data is protected against the loss of a machine: ``none``, ``backups``, ``copies``
+            (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy, or null if none is recorded.
         clone_of: if the stack is an isolated clone, the name of the original stack. Otherwise null.
@@ -313,13 +315,15 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
-        durable_responses: whether the guarantee of durable responses holds now; null if no route has the option.
+        durable_responses: whether HTTP responses currently wait until writes are replicated; null if no route has that
+            option.
         unapplied: the commit, domains and settings that were requested, but are not applied to its services.
-        manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+        manual_changes: how its services differ from its files and settings; empty until the stack is deployed by
+            Hivemind 0.8.0 or later.
         topology: the dependencies, volumes and nodes of its apps and jobs.
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
-            Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
-        cause: the root cause if its last deploy or build has failed; null while another one is in progress.
+            Only `GET /stacks/{stack_name}` performs this check, and only for stacks without a compose file.
+        cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
     """
 
     name: str

@@ -14,8 +14,8 @@ class Fate(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the object's name without its namespace. Empty for the cluster and for the domains.
         outcome: ``survives`` if there is no downtime. ``moves`` if it fails over to another node automatically.
-            ``waits`` if it is unavailable until the machine returns or a user intervenes. ``lost`` if its data is lost,
-            at least since its last backup. ``unknown`` if the cluster cannot tell.
+            ``waits`` if it is unavailable until the machine returns or a user intervenes. ``lost`` if at least the data
+            written since its last backup is lost. ``unknown`` if the cluster cannot tell.
         remedy: the change that would remove this risk. Empty if there is none.
         backed_up_at: for a volume, when its last successful backup started.
         verified_at: for a volume, when a backup was last read back and found intact.

@@ -50,7 +50,7 @@ class Replacement(Struct, frozen=True, kw_only=True):
 
 
 class UnreplicatedCounts(Struct, frozen=True, kw_only=True):
-    """The numbers of files whose last change had not reached the replica that was promoted in a failover.
+    """Counts of the file changes that a failover lost because they had not been replicated yet.
 
     Attributes:
         missing: files that exist only in the retained copy.
@@ -101,7 +101,8 @@ class KeptFile(Struct, frozen=True, kw_only=True):
 
     Attributes:
         change: `missing` if only the kept copy has it, `modified` if the copy has a different version, or `deleted`.
-        recoverable: whether it can be copied back: it is `missing`, and is neither part of a database nor a lock file.
+        recoverable: whether the file can be copied back into the volume, which requires that it is `missing`, and is
+            neither part of a database nor a lock file.
     """
 
     path: str

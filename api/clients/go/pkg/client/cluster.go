@@ -41,7 +41,7 @@ func (c *Client) CancelUpgrade(ctx context.Context) (*types.Upgrade, error) {
 	return one[types.Upgrade](ctx, c, post, "/cluster/upgrade/cancel", nil)
 }
 
-// GossipKeys lists the gossip keys, those in use first.
+// GossipKeys lists the gossip keys, with the keys in use first.
 func (c *Client) GossipKeys(ctx context.Context, query Query) (*Page[types.GossipKey], error) {
 	return list[types.GossipKey](ctx, c, "/cluster/keys", "keys", query)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// DatabaseLogin gets the connection details of an added database.
+// DatabaseLogin gets the connection details of a database added to a stack.
 func (c *Client) DatabaseLogin(ctx context.Context, name string) (*types.DatabaseLogin, error) {
 	return one[types.DatabaseLogin](ctx, c, get, "/databases/"+part(name)+"/login", nil)
 }
 
-// DatabaseURL reveals the URL of an added database, including its password.
+// DatabaseURL reveals the URL of a database added to a stack, including its password.
 func (c *Client) DatabaseURL(ctx context.Context, name string) (*types.DatabaseUrl, error) {
 	return one[types.DatabaseUrl](ctx, c, get, "/databases/"+part(name)+"/url", nil)
 }

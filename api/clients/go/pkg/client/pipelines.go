@@ -63,7 +63,7 @@ func (c *Client) CancelPipelineRun(ctx context.Context, pipelineID, runID string
 	return one[types.Done](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID)+"/cancel", nil)
 }
 
-// RerunPipeline starts a run with the commit of an earlier one, and the current settings of the pipeline.
+// RerunPipeline starts a run with the commit of an earlier run, and the current settings of the pipeline.
 func (c *Client) RerunPipeline(ctx context.Context, pipelineID, runID string) (*types.Trigger, error) {
 	return one[types.Trigger](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID)+"/rerun", nil)
 }

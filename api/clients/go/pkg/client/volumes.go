@@ -111,7 +111,7 @@ func (c *Client) PreviewReplacement(ctx context.Context, name string) (*types.Re
 	return one[types.Replacement](ctx, c, get, "/volumes/"+part(name)+"/replacement", nil)
 }
 
-// UndoVolume undoes the last restore, rollback, reset or folder deploy of a volume.
+// UndoVolume undoes the last restore, rollback or reset of a volume, or the last deploy of a folder into it.
 func (c *Client) UndoVolume(ctx context.Context, name, keptCopy string) (*types.Done, error) {
 	body := struct {
 		KeptCopy string `json:"kept_copy,omitempty"`

@@ -34,7 +34,7 @@ type AddressCandidate struct {
 	State string `json:"state"`
 	// Interface: the network interface on which the node has, or would have, the address.
 	Interface string `json:"interface"`
-	// Message: the reason for the state. For the node that holds the address, its problem, if any.
+	// Message: the reason for the state. For the node that holds the address, any problem that it reports.
 	Message string `json:"message"`
 }
 

@@ -91,8 +91,9 @@ type Deployment struct {
 	DrainTimeout Quantity `json:"drain_timeout,omitempty"`
 	// DependsOn: the apps that must be up before the first replica starts.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
-	// MinAvailable: how many replicas (a number or percentage) suffice for dependent apps, and in a drain without room
-	// for successors; by default all. If replicas must not run twice, a drain may stop all by default.
+	// MinAvailable: how many replicas (a number or percentage) must serve before dependent apps start, and during a
+	// node drain that lacks capacity for replacements; by default all. If replicas must not run twice, a drain may by
+	// default stop all of them.
 	MinAvailable Quantity `json:"min_available,omitempty"`
 	// RescheduleAfter: how long to wait for a lost node before replacing its replicas. The default is 0, or 5 minutes
 	// for global replicas and those that write to an anonymous volume or host path. A network volume's only writer
@@ -123,8 +124,8 @@ type Deployment struct {
 	ImageUpdates *ImageUpdates `json:"image_updates,omitempty"`
 	// Database: postgres enables synchronous replication and point-in-time recovery.
 	Database string `json:"database,omitempty"`
-	// WithoutCopy: what a Database or a route with durable_responses does without a synchronous standby: continue with
-	// an alert and no automatic failover, or wait.
+	// WithoutCopy: the behaviour of a Database, or of a route with durable_responses, while there is no synchronous
+	// standby: continue with an alert and no automatic failover, or wait.
 	WithoutCopy string `json:"without_copy,omitempty"`
 
 	rest string // of a newer server
@@ -212,8 +213,8 @@ type DataMount struct {
 	// Writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
 	// version.
 	Writable bool `json:"writable,omitempty"`
-	// Skipped: the newest version at the time of a rollback, which sets it together with Version. Any later version
-	// replaces Version.
+	// Skipped: the version that a rollback moved away from. The rollback also sets Version, which applies until a
+	// version newer than Skipped exists.
 	Skipped int `json:"skipped,omitempty"`
 
 	rest string // of a newer server
@@ -446,7 +447,7 @@ type Port struct {
 	HostAddress string `json:"host_address,omitempty"`
 	// Mode: with host, each node forwards only to its own replicas, which see the client's address.
 	Mode string `json:"mode,omitempty"`
-	// NodePort: the port at the container's ip_address, once it runs.
+	// NodePort: the port on which the container is reachable at its ip_address; null until the container runs.
 	NodePort int `json:"node_port,omitempty"`
 
 	rest string // of a newer server
@@ -472,9 +473,10 @@ type Restart struct {
 type Dependency struct {
 	// App: the app's name.
 	App string `json:"app"`
-	// Condition: the state that all of its replicas, or min_available, must reach. completed requires exit code 0.
+	// Condition: the state that the app's replicas must reach: all of them, or as many as its min_available. completed
+	// requires exit code 0.
 	Condition string `json:"condition,omitempty"`
-	// Restart: restarts this app after the other is updated or manually restarted.
+	// Restart: restarts this app after the dependency is updated or manually restarted.
 	Restart bool `json:"restart,omitempty"`
 
 	rest string // of a newer server
@@ -679,7 +681,7 @@ type Redirect struct {
 
 // RouteLogin is the authentication that a route requires.
 type RouteLogin struct {
-	// Groups: the groups whose members have access. They log in at domains.api.
+	// Groups: the groups whose members have access. They log in at the domain in the cluster setting domains.api.
 	Groups []string `json:"groups,omitempty"`
 	// Forward: an auth server to use instead of the cluster's login.
 	Forward *ForwardAuth `json:"forward,omitempty"`
@@ -1006,8 +1008,8 @@ type AppContainer struct {
 	// Findings: machine-readable diagnoses from the container's node.
 	Findings     *[]Finding `json:"findings"`
 	RestartCount int        `json:"restart_count"`
-	// UnexpectedRestarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
-	// the restart for that exit.
+	// UnexpectedRestarts: the number of restarts since the container last exited cleanly (code 0 after a stable run).
+	// The restart that followed the clean exit is not counted.
 	UnexpectedRestarts int        `json:"unexpected_restarts"`
 	StartedAt          *time.Time `json:"started_at"`
 	// Revision: the revision in the app's history that it runs, or null for a revision that is still being rolled out.

@@ -61,8 +61,8 @@ type BackupSpec struct {
 	Passphrase *string `json:"passphrase,omitempty"`
 	// Dump: if set, each backup is the output of a command instead of an archive of the volume's files.
 	Dump *BackupDump `json:"dump,omitempty"`
-	// Approve: whether to grant the dump commands the node access that the app currently has, even if the commands are
-	// unchanged. New commands always get it. The user must have that access.
+	// Approve: whether to grant the dump commands the app's current host privileges, even if the commands are
+	// unchanged. New commands always get these privileges. The user must be allowed to grant them.
 	Approve bool `json:"approve,omitempty"`
 	// RunNow: for a new schedule, whether to make the first backup as soon as the volume's apps are serving.
 	RunNow bool `json:"run_now,omitempty"`
@@ -168,14 +168,14 @@ type StackBackupSettings struct {
 	// Schedule: a cron expression, or off; by default the policy's schedule.
 	Schedule string `json:"schedule,omitempty"`
 	// Exclude: the names of volumes, and the host paths, that need no backup. NAME:PATTERN excludes only the matching
-	// files of one, as uploads:*.tmp does.
+	// files of a volume or host path, as uploads:*.tmp does.
 	Exclude []string `json:"exclude,omitempty"`
 	// MaxFreeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
 	MaxFreeze Quantity `json:"max_freeze,omitempty"`
 	// FromFile: whether the compose file declares these settings, so that a deploy without them resets them.
 	FromFile bool `json:"from_file,omitempty"`
-	// Include: the host paths to back up, as /PATH or NODE:/PATH. Adding one needs permission nodes:update. A request
-	// without this field keeps them.
+	// Include: the host paths to back up, as /PATH or NODE:/PATH. Adding a path needs permission nodes:update. A
+	// request without this field keeps the current paths.
 	Include []string `json:"include,omitempty"`
 	// Images: false leaves out registry images and local images. A request without this field keeps its value.
 	Images bool `json:"images,omitempty"`

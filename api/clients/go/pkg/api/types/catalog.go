@@ -113,8 +113,8 @@ type TemplateBackups struct {
 	Keep *BackupRetention `json:"keep,omitempty"`
 }
 
-// Installation is the plan or the result of a template installation. The fields from Objects on are as for a stack
-// deploy.
+// Installation is the plan or the result of a template installation. Objects, Warnings, Deferred, Checkpoint and Deploy
+// mean the same as in the response to a stack deploy.
 type Installation struct {
 	// Name: the stack's name.
 	Name     string   `json:"name"`

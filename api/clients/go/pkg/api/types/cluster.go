@@ -65,7 +65,7 @@ type Upgrade struct {
 	Nodes []NodeUpgrade `json:"nodes"`
 }
 
-// NodeUpgrade is part of what POST /cluster/upgrade returns. One node's part in a cluster upgrade.
+// NodeUpgrade is part of what POST /cluster/upgrade returns. One node's progress in a cluster upgrade.
 type NodeUpgrade struct {
 	NodeID string `json:"node_id"`
 	Status string `json:"status"`

@@ -34,8 +34,8 @@ type Container struct {
 	Ports        []Port          `json:"ports"`
 	Health       ContainerHealth `json:"health"`
 	RestartCount int             `json:"restart_count"`
-	// UnexpectedRestarts: the number of restarts since its last clean exit (code 0 after a stable run), not counting
-	// the restart for that exit.
+	// UnexpectedRestarts: the number of restarts since the container last exited cleanly (code 0 after a stable run).
+	// The restart that followed the clean exit is not counted.
 	UnexpectedRestarts int  `json:"unexpected_restarts"`
 	ExitCode           *int `json:"exit_code"`
 }

@@ -2,7 +2,7 @@
 
 package types
 
-// DatabaseLogin is the connection details of an added database, without its password.
+// DatabaseLogin is the connection details of a database added to a stack, without its password.
 type DatabaseLogin struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
@@ -28,8 +28,8 @@ type DatabaseCommand struct {
 	Command string `json:"command"`
 }
 
-// DatabaseUrl is the URL of an added database, including its password. LocalURL is the URL to use while the port-
-// forward command from the connection details runs.
+// DatabaseUrl is the URL of a database added to a stack, including its password. LocalURL is the URL to use while the
+// port-forward command from the connection details runs.
 type DatabaseUrl struct {
 	URL      string `json:"url"`
 	LocalURL string `json:"local_url"`

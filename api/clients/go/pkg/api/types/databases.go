@@ -78,7 +78,8 @@ type RestoreRange struct {
 	// IsPresent: whether the range belongs to the database's current data. Other ranges are from before a restore or an
 	// upgrade, or from another cluster.
 	IsPresent bool `json:"is_present"`
-	// History: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new one.
+	// History: the ID of one continuous history of the data. Each restore, upgrade and new database starts a new
+	// history.
 	History string `json:"history"`
 	// IsLatest: whether a restore to latest uses this range. It is false for all ranges if the history must be named
 	// explicitly.
@@ -104,8 +105,8 @@ type DatabaseRestore struct {
 	Schedule string `json:"schedule,omitempty"`
 	// DryRun: whether to only check that the time can be restored.
 	DryRun bool `json:"dry_run,omitempty"`
-	// History: the History of a range. Defaults to the one with the newest real data, as opposed to that of a new,
-	// empty database.
+	// History: the ID of the data history to restore from, as listed with the restore ranges. Defaults to the history
+	// with the newest real data, skipping the history of a new, empty database.
 	History string `json:"history,omitempty"`
 	// Node: the node that receives the data if the database's node is lost. Defaults to any node.
 	Node string `json:"node,omitempty"`
@@ -117,7 +118,8 @@ type DatabaseRestore struct {
 	// Backup: the base backup on which the WAL was replayed.
 	Backup  string `json:"backup,omitempty"`
 	Message string `json:"message,omitempty"`
-	// Warnings: warnings about damaged backups that were skipped, and about other data that the user may have meant.
+	// Warnings: warnings about damaged backups that were skipped, and about other data histories that the user may have
+	// meant to restore.
 	Warnings *[]string `json:"warnings,omitempty"`
 
 	rest string // of a newer server

@@ -7,7 +7,7 @@ import "time"
 // Domain is a domain, with the apps that have routes on it.
 type Domain struct {
 	Name string `json:"name"`
-	// Namespace: the namespace of its apps. If they are in several namespaces, that of the first app.
+	// Namespace: the namespace of its apps. If they are in several namespaces, the first app's namespace.
 	Namespace string `json:"namespace"`
 	// URL: the shortest URL that the domain serves.
 	URL string `json:"url"`

@@ -6,8 +6,9 @@ import "time"
 
 // Health is the health of the cluster.
 type Health struct {
-	// Status: degraded while a component is not healthy, a component of a daemon is failing, or an alert is critical;
-	// unhealthy if there is no leader, or if this node's copy of the state has diverged from the others.
+	// Status: degraded while any node, container or service is not healthy, a component of a daemon is failing, or an
+	// alert is critical; unhealthy if there is no leader, or if this node's copy of the state has diverged from the
+	// others.
 	Status     string               `json:"status"`
 	Components map[string]Component `json:"components"`
 	Alerts     map[string]int       `json:"alerts"`

@@ -28,7 +28,7 @@ type Job struct {
 	Owner string `json:"owner"`
 	// Message: what the job's new version is waiting for before it can run. Empty if it is not waiting.
 	Message string `json:"message"`
-	// Spec: a body of PUT /jobs/{name}.
+	// Spec: a valid request body for PUT /jobs/{name}.
 	Spec *JobSpec `json:"spec"`
 }
 
@@ -171,7 +171,7 @@ type Run struct {
 	// RetryAt: when the next attempt after a failed one starts.
 	RetryAt     *time.Time `json:"retry_at"`
 	Completions int        `json:"completions"`
-	// Succeeded: how many of Completions containers have succeeded.
+	// Succeeded: how many containers have succeeded, out of the required number Completions.
 	Succeeded int `json:"succeeded"`
 	// Active: the number of containers that run.
 	Active int `json:"active"`

@@ -10,11 +10,14 @@ type Manifests struct {
 	Namespace string `json:"namespace,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Stage: the same as in a stack deploy. Only used when a stack is deployed from git.
+	// Stage: the deploy stage, automatic rollback and time limit, as in a stack deploy. Only used when a stack is
+	// deployed from git.
 	Stage string `json:"stage,omitempty"`
-	// Atomic: the same as in a stack deploy. Only used when a stack is deployed from git.
+	// Atomic: the deploy stage, automatic rollback and time limit, as in a stack deploy. Only used when a stack is
+	// deployed from git.
 	Atomic bool `json:"atomic,omitempty"`
-	// Timeout: the same as in a stack deploy. Only used when a stack is deployed from git.
+	// Timeout: the deploy stage, automatic rollback and time limit, as in a stack deploy. Only used when a stack is
+	// deployed from git.
 	Timeout *float64 `json:"timeout,omitempty"`
 	Message string   `json:"message,omitempty"`
 	// Warnings: the ways in which the objects behave differently than on Kubernetes.

@@ -140,13 +140,13 @@ type Drain struct {
 	Total     int              `json:"total"`
 	Done      int              `json:"done"`
 	Remaining []DrainRemaining `json:"remaining"`
-	// Copies: messages about the node's replicas of other nodes' volumes, and about its undo data. These do not hold up
-	// the drain, but leave and the deletion of a cloud machine wait for them.
+	// Copies: messages about the node's replicas of other nodes' volumes, and about data that it retains for undo.
+	// These do not hold up the drain, but hivemind leave and the deletion of a cloud machine wait for them.
 	Copies []string `json:"copies"`
 }
 
-// DrainRemaining is a container, unmounted replicated volume, cloud floating IP or operation that remains on a draining
-// node.
+// DrainRemaining is part of what GET /nodes/{node_id} returns. Something that remains on a draining node: a container,
+// a volume, a cloud floating IP or an operation. A volume is listed only if it is replicated and not mounted.
 type DrainRemaining struct {
 	// ID: the container's ID, the volume's name, or the IP address.
 	ID string `json:"id"`

@@ -11,7 +11,7 @@ type Owned struct {
 	Namespace string `json:"namespace"`
 	// Owner: the user on whose behalf it acts. Null if that user was deleted, or if the object predates ownership.
 	Owner string `json:"owner"`
-	// NodePower: whether it has node access.
+	// NodePower: whether it has host-level privileges on the nodes (node access).
 	NodePower bool `json:"node_power"`
 	// GrantedBy: the user who granted it node access, or null.
 	GrantedBy string `json:"granted_by"`
@@ -20,8 +20,8 @@ type Owned struct {
 	// StopsWithOwner: whether it stops when its owner is deleted. Otherwise, the user who deletes the owner becomes its
 	// new owner.
 	StopsWithOwner bool `json:"stops_with_owner"`
-	// ChosenBy: for each field that sets where it sends data or gets code from, the user who last changed that field,
-	// or null if the user was deleted. The automation also stops if one of these users is deleted or lacks the
+	// ChosenBy: maps each field that names a data destination or code source to the user who last changed it, or to
+	// null if that user was deleted. The automation also stops if one of these users is deleted or lacks the
 	// permissions.
 	ChosenBy *map[string]string `json:"chosen_by"`
 	// Responsible: all the users in Owner, GrantedBy and ChosenBy.

@@ -38,7 +38,7 @@ type RestoreDetail struct {
 type RestoreVolume struct {
 	Name string `json:"name"`
 	// Source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy retained
-	// for an undo, or nowhere.
+	// for an undo, or no source, which leaves the volume empty.
 	Source       string `json:"source"`
 	Node         string `json:"node"`
 	SizeBytes    int    `json:"size_bytes"`

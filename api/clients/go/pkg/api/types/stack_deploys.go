@@ -33,7 +33,8 @@ type StackDeploySource struct {
 	Template string `json:"template"`
 	// RollbackTo: for a rollback, the number of the deploy that it restores. Null if it undoes the previous deploy.
 	RollbackTo *int `json:"rollback_to"`
-	// Settings: the settings that the deploy changes, such as variable DEBUG. Such a deploy reuses the running code.
+	// Settings: the settings that the deploy changes, such as variable DEBUG. A deploy that changes settings reuses the
+	// running code.
 	Settings *[]string `json:"settings"`
 }
 

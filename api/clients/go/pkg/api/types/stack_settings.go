@@ -141,8 +141,8 @@ type VariableChange struct {
 type ServiceChange struct {
 	// Variables: environment variables for the service's containers.
 	Variables map[string]any `json:"variables,omitempty"`
-	// Routes: each route replaces the one with the same domain and path. It keeps the access guards from the files, and
-	// those that were saved with the route for another service.
+	// Routes: each route replaces the one with the same domain and path. It keeps the access restrictions that the
+	// files set, and those that the route had if it moves from another service.
 	Routes []HttpRoute `json:"routes,omitempty"`
 	// RemoveRoutes: routes to remove, as DOMAIN/PATH, or as DOMAIN for all of a domain's paths.
 	RemoveRoutes []string `json:"remove_routes,omitempty"`

@@ -10,11 +10,11 @@ type Stack struct {
 	Apps *int   `json:"apps,omitempty"`
 	// RunningApps: the number of apps that are running or have completed successfully.
 	RunningApps *int `json:"running_apps,omitempty"`
-	// Status: running if all apps are running or have completed successfully, and otherwise the status of the first
-	// other app. It is scaled_down if all apps are stopped, partly_stopped if some are, and degraded while responses on
-	// its domains fail or are slow. A git stack without apps is deploying, failed or empty, depending on its last run.
-	// A stack that has only settings is empty. A stack that is adopting a Compose project is deploying or failed until
-	// it has apps.
+	// Status: running if all apps are running or have completed successfully, and otherwise the status of the first app
+	// that is not. It is scaled_down if all apps are stopped, partly_stopped if some are, and degraded while responses
+	// on its domains fail or are slow. A git stack without apps is deploying, failed or empty, depending on its last
+	// run. A stack that has only settings is empty. A stack that is adopting a Compose project is deploying or failed
+	// until it has apps.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	// FailedUpdates: the apps that the last deploy failed to update. They may still be running their old version.
@@ -25,8 +25,8 @@ type Stack struct {
 	Urls []string `json:"urls,omitempty"`
 	// Message: why requests to its domains fail. Empty if they do not.
 	Message string `json:"message,omitempty"`
-	// Protection: the protection against losing a machine that covers all of its data: none, backups, copies
-	// (replication) or copies_and_backups. It is stateless if the stack has no data on nodes.
+	// Protection: how all of its data is protected against the loss of a machine: none, backups, copies (replication)
+	// or copies_and_backups. It is stateless if the stack has no data on nodes.
 	Protection string `json:"protection,omitempty"`
 	// DeployedAt: the start of the last deploy that changed its files, or created or updated an app.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
@@ -194,13 +194,14 @@ type StackDeploySummary struct {
 // StackSummary is a summary of a stack's current state: one overall status, with its explanation.
 type StackSummary struct {
 	// Status: the first that applies of: restoring, deploying, rolling_back or building; the stack's own Status unless
-	// that is running; deploy_failed or restore_failed, while the previous version runs; unreadable for its repository;
-	// rolled_back to an earlier commit; drifted from its commit; unapplied if it lacks another commit, a domain or a
-	// setting; running.
+	// that is running; deploy_failed or restore_failed, while the previous version runs; unreadable if its git
+	// repository cannot be read; rolled_back if it was rolled back to an earlier commit; drifted if it was changed
+	// manually; unapplied if a newer commit, a domain or a setting is not deployed yet; running.
 	Status string `json:"status"`
 	// Tone: the style in which to display the status.
 	Tone string `json:"tone"`
-	// Message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
+	// Message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation is
+	// in progress.
 	Message string `json:"message"`
 	// Entry: the ID of the history entry that the sentence is about; null if it is about none.
 	Entry string `json:"entry"`
@@ -236,16 +237,18 @@ type StackDetail struct {
 	WatchedApps []string `json:"watched_apps"`
 	// Jobs: its jobs, such as the services with a schedule.
 	Jobs []Job `json:"jobs"`
-	// DurableResponses: whether the guarantee of durable responses holds now; null if no route has the option.
+	// DurableResponses: whether HTTP responses currently wait until writes are replicated; null if no route has that
+	// option.
 	DurableResponses *Durability `json:"durable_responses"`
 	// Unapplied: the commit, domains and settings that were requested, but are not applied to its services.
 	Unapplied []StackUnapplied `json:"unapplied"`
-	// ManualChanges: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+	// ManualChanges: how its services differ from its files and settings; empty until the stack is deployed by Hivemind
+	// 0.8.0 or later.
 	ManualChanges []StackManualChange `json:"manual_changes"`
 	// DataOutsideVolumes: the services with a database or uploads in their containers; null if it was not checked. Only
-	// GET /stacks/{stack_name} checks, and only stacks without a compose file.
+	// GET /stacks/{stack_name} performs this check, and only for stacks without a compose file.
 	DataOutsideVolumes []StackLayerData `json:"data_outside_volumes"`
-	// Cause: the root cause if its last deploy or build has failed; null while another one is in progress.
+	// Cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
 	Cause *StackFailureCause `json:"cause"`
 	// Topology: the dependencies, volumes and nodes of its apps and jobs.
 	Topology []StackMember `json:"topology"`
@@ -288,7 +291,8 @@ type StackLayerData struct {
 
 // StackFailureCause is the root cause of a failed deploy or build, which is its first failure.
 type StackFailureCause struct {
-	// Entry: the ID of its history entry. Deploy is null for a build that has submitted no deploy.
+	// Entry: the ID of its history entry. Deploy is the deploy's number, or null for a build that has submitted no
+	// deploy.
 	Entry  string `json:"entry"`
 	Deploy *int   `json:"deploy"`
 	RunID  string `json:"run_id"`
@@ -308,7 +312,7 @@ type StackFailureCause struct {
 	// Site: whether the domains and published ports are served now; none if the stack has none. It is null if a later
 	// deploy has followed, or if a service is down after the rollback.
 	Site string `json:"site"`
-	// Outcome: the effect on the stack and its site, in words.
+	// Outcome: a human-readable description of the effect on the stack and its site.
 	Outcome  string        `json:"outcome"`
 	NextStep StackNextStep `json:"next_step"`
 	// Alerts: the IDs of the raised alerts that this failure has caused.
@@ -402,7 +406,7 @@ type AdoptionRequest struct {
 	EnvFiles []string `json:"env_files,omitempty"`
 	// BuiltImages: the images that the client builds for this deploy, which replace the running ones.
 	BuiltImages []string `json:"built_images,omitempty"`
-	// Folders: the project's folders, keyed by the name of the volume that represents each.
+	// Folders: maps a volume's name to the project folder that the volume stands for.
 	Folders map[string]string `json:"folders,omitempty"`
 }
 

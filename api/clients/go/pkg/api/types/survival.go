@@ -19,8 +19,8 @@ type Fate struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
 	// Outcome: survives if there is no downtime. moves if it fails over to another node automatically. waits if it is
-	// unavailable until the machine returns or a user intervenes. lost if its data is lost, at least since its last
-	// backup. unknown if the cluster cannot tell.
+	// unavailable until the machine returns or a user intervenes. lost if at least the data written since its last
+	// backup is lost. unknown if the cluster cannot tell.
 	Outcome string `json:"outcome"`
 	Message string `json:"message"`
 	// Remedy: the change that would remove this risk. Empty if there is none.

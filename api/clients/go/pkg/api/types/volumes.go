@@ -55,8 +55,8 @@ type StoredVolume struct {
 
 // Replication is the replication status of a volume. Volumes that are mounted together share the same status.
 type Replication struct {
-	// Wanted: the desired number of nodes with the data, including the writer. The highest setting among the volumes
-	// applies.
+	// Wanted: the desired number of nodes with the data, including the writer. Among volumes that are mounted together,
+	// the highest setting applies.
 	Wanted int `json:"wanted"`
 	// Ready: how many of those nodes are writing or Ready.
 	Ready int `json:"ready"`
@@ -65,7 +65,8 @@ type Replication struct {
 	Copies []VolumeCopy `json:"copies"`
 	// CopiedWith: the other volumes that are replicated at the same instant as this one, and that move with it.
 	CopiedWith []string `json:"copied_with"`
-	// MaxLoss: the acceptable data loss in seconds. The lowest setting among the volumes applies.
+	// MaxLoss: the acceptable data loss in seconds. Among volumes that are mounted together, the lowest setting
+	// applies.
 	MaxLoss float64 `json:"max_loss"`
 	// Fenced: whether the writer's containers stop serving when their node is cut off.
 	Fenced bool `json:"fenced"`
@@ -137,9 +138,9 @@ type LastFailover struct {
 	At           time.Time `json:"at"`
 	// DataAt: the time up to which the replica had the data.
 	DataAt time.Time `json:"data_at"`
-	// LagS: the seconds of writes that were lost if the former writer's machine died.
+	// LagS: how many seconds of writes were lost, assuming that the former writer's machine crashed.
 	LagS float64 `json:"lag_s"`
-	// MostLostS: the seconds of writes that were lost if that machine was only partitioned, and continued to serve.
+	// MostLostS: how many seconds of writes were lost, assuming that the machine was only partitioned and kept serving.
 	MostLostS float64 `json:"most_lost_s"`
 	// LosslessDatabases: the databases that lost no acknowledged commit. The loss estimates apply only to other files.
 	LosslessDatabases *[]string `json:"lossless_databases"`
@@ -149,7 +150,8 @@ type LastFailover struct {
 
 // Recovery is the backup from which a volume could be recovered with the least data loss if its node were lost.
 type Recovery struct {
-	// Kind: archive for a database's WAL archive, files, dump, or point for a recovery point.
+	// Kind: archive (a database's WAL archive), files (a file backup), dump (a database dump), or point (a recovery
+	// point of the whole stack).
 	Kind string `json:"kind"`
 	// Schedule: the name of the backup schedule. Empty for the cluster's backup repository.
 	Schedule string `json:"schedule"`
@@ -161,8 +163,8 @@ type Recovery struct {
 
 // ReplicationProgress is the step that a volume is waiting for before it is replicated as configured.
 type ReplicationProgress struct {
-	// Stage: moving into the storage pool, syncing a replica, preparing during the short steps before and after those,
-	// starting its apps, or blocked if waiting will not help.
+	// Stage: moving into the storage pool, syncing a replica, preparing during the short steps before and after a move
+	// or sync, starting its apps, or blocked if waiting will not help.
 	Stage   string `json:"stage"`
 	Message string `json:"message"`
 }
@@ -196,7 +198,8 @@ type NewVolume struct {
 
 // VolumeChange is the request to update a local volume. Omitted fields are unchanged.
 type VolumeChange struct {
-	// Copies: the number of nodes that hold the data, including the writer. Surplus replicas are deleted.
+	// Copies: the number of nodes that hold the data, including the writer (the node that mounts the volume). Surplus
+	// replicas are deleted.
 	Copies *int `json:"copies,omitempty"`
 	// Pooled: whether to keep the data in the storage pool even if the volume is not replicated.
 	Pooled *bool `json:"pooled,omitempty"`
@@ -337,8 +340,8 @@ type KeptCopy struct {
 	Unreplicated *UnreplicatedCounts `json:"unreplicated"`
 }
 
-// UnreplicatedCounts is the numbers of files whose last change had not reached the replica that was promoted in a
-// failover.
+// UnreplicatedCounts is part of what GET /kept-copies returns. Counts of the file changes that a failover lost because
+// they had not been replicated yet.
 type UnreplicatedCounts struct {
 	// Missing: files that exist only in the retained copy.
 	Missing  int `json:"missing"`
@@ -361,7 +364,8 @@ type KeptFile struct {
 	Change     string    `json:"change"`
 	Bytes      int       `json:"bytes"`
 	ModifiedAt time.Time `json:"modified_at"`
-	// Recoverable: whether it can be copied back: it is missing, and is neither part of a database nor a lock file.
+	// Recoverable: whether the file can be copied back into the volume, which requires that it is missing, and is
+	// neither part of a database nor a lock file.
 	Recoverable bool `json:"recoverable"`
 }
 
