@@ -206,7 +206,10 @@ def encode_syslog(parts: Sequence[LogChunk], source: str) -> Iterator[bytes]:
         host, app, process = (
             _sanitize_header_field(text) for text in (origin.node, origin.app or source, origin.container)
         )
-        data = f'[hivemind@{_ENTERPRISE} namespace="{_escape_syslog_param(origin.namespace)}" id="{_escape_syslog_param(origin.id)}"]'
+        data = (
+            f'[hivemind@{_ENTERPRISE} namespace="{_escape_syslog_param(origin.namespace)}"'
+            f' id="{_escape_syslog_param(origin.id)}"]'
+        )
         for line in part.lines:
             priority = 8 + map_severity(origin, line.stream)[1]  # facility 1: user-level messages
             head = (

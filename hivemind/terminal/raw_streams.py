@@ -25,7 +25,7 @@ if sys.platform == "win32":
     _SIZE_POLL_S = 0.25
 
     @contextmanager
-    def open_streams(*, raw: bool) -> Iterator[None]:
+    def configure_terminal(*, raw: bool) -> Iterator[None]:
         """Switch the console to UTF-8 for the block. Raises OSError.
 
         With `raw`, every key is passed through immediately, including Ctrl-C.
@@ -58,7 +58,7 @@ if sys.platform == "win32":
         data = await trio.to_thread.run_sync(unbuffered.read, INPUT_BYTES, abandon_on_cancel=True)
         return data or (b"\x1a" if raw else b"")
 
-    async def watch_size(on_change: Callable[[], Awaitable[None]]) -> None:
+    async def watch_terminal_size(on_change: Callable[[], Awaitable[None]]) -> None:
         """Call `on_change` whenever the terminal is resized. This polls, because Windows has no resize signal."""
         size = os.get_terminal_size(sys.stdout.fileno())
         while True:
@@ -72,7 +72,7 @@ else:
     import tty
 
     @contextmanager
-    def open_streams(*, raw: bool) -> Iterator[None]:
+    def configure_terminal(*, raw: bool) -> Iterator[None]:
         """If `raw` is set, put the terminal in raw mode for the block, passing every key through, including Ctrl-C."""
         if not raw:
             yield
@@ -99,7 +99,7 @@ else:
             await trio.lowlevel.checkpoint()
         return os.read(fd, INPUT_BYTES)
 
-    async def watch_size(on_change: Callable[[], Awaitable[None]]) -> None:
+    async def watch_terminal_size(on_change: Callable[[], Awaitable[None]]) -> None:
         """Call `on_change` whenever the terminal is resized."""
         with trio.open_signal_receiver(signal.SIGWINCH) as signals:
             async for _ in signals:
