@@ -163,14 +163,16 @@ class KeyUnknown(Exception):
 
 
 class KeyRoundRefused(Exception):
-    """A member is not ready for a key change, so no keyring was changed. The message names the member and the
-    reason.
+    """A member is not ready for a key change, so no keyring was changed.
+
+    The message names the member and the reason.
     """
 
 
 class KeyRoundIncomplete(Exception):
-    """Only some members applied a key change. The message names the members that did not. The request can safely be
-    repeated.
+    """Only some members applied a key change.
+
+    The message names the members that did not. The request can safely be repeated.
     """
 
 

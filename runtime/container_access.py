@@ -47,8 +47,9 @@ class LayerData(Struct, frozen=True, kw_only=True):
 
 
 class GatewayError(Exception):
-    """The base class for errors in accessing a container. The message is for the user, `code` is for the calling
-    node.
+    """The base class for errors in accessing a container.
+
+    The message is for the user, `code` is for the calling node.
     """
 
     code: ClassVar[str] = "error"

@@ -23,8 +23,9 @@ _ADVICE = "a few unrelated words make a good one"
 
 
 def find_weakness(password: str, username: str) -> str | None:
-    """Return why `password` is too weak for this user, or None if it is acceptable. The message never quotes the
-    password.
+    """Return why `password` is too weak for this user, or None if it is acceptable.
+
+    The message never quotes the password.
     """
     if len(password) < MIN_LENGTH:
         return f"expected at least {MIN_LENGTH} characters; {_ADVICE}"

@@ -33,8 +33,9 @@ class LeaderTermGuard:
 
     @classmethod
     def begin(cls, deps: Deps, catch_up: CatchUp, route: Route[Any]) -> LeaderTermGuard | None:
-        """Return an `LeaderTermGuard` for the request, or None if the state must be confirmed before the handler
-        runs.
+        """Return a `LeaderTermGuard` for the request.
+
+        Returns None if the state must be confirmed before the handler runs.
         """
         cluster = deps.cluster
         # A sole voter confirms its state without messages. A leader that may be isolated could only respond with 504.

@@ -50,8 +50,9 @@ class EventItem(Struct, frozen=True, omit_defaults=True):
 
 
 class EventFilter(Struct, frozen=True):
-    """Selects the events that a client wants. Without `types` and `resources`, all events in the namespaces of `reach`
-    match.
+    """Selects the events that a client wants.
+
+    Without `types` and `resources`, all events in the namespaces of `reach` match.
 
     Attributes:
         resources: resource kinds, IDs, and names with their kind and namespace, such as ``app/shop/web``, or

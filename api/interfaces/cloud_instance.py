@@ -14,8 +14,9 @@ class CloudError(Exception):
 
 
 class CloudRefusal(CloudError):
-    """The provider rejected the request for a permanent reason, such as an invalid value, wrong credentials or an
-    exhausted quota.
+    """The provider rejected the request for a permanent reason.
+
+    Examples are an invalid value, wrong credentials and an exhausted quota.
     """
 
 

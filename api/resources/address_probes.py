@@ -35,10 +35,10 @@ class AddressStatusFetcher:
         return self._answers
 
     async def fetch(self, nodes: Nodes, members: Mapping[str, MemberView], timeout_s: float) -> None:
-        """Query every node that gossip considers alive, since a node that is no longer eligible may still hold an
-        address.
+        """Query every node that gossip considers alive.
 
-        Gossip is used because a node's replicated status does not change while there is no leader.
+        A node that is no longer eligible may still hold an address. Gossip is used because a node's replicated status
+        does not change while there is no leader.
         """
 
         async def ask(node_id: str) -> None:

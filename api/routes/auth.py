@@ -166,8 +166,9 @@ async def login(call: Call) -> Response:
 
 
 def start_session(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
-    """Issue a token for an authenticated user, and record that in the audit log. `login` is the login method, such as
-    `password`.
+    """Issue a token for an authenticated user, and record that in the audit log.
+
+    `login` is the login method, such as `password`.
     """
     session_id = secrets.token_hex(16)
     call.services.journal.note(

@@ -37,8 +37,9 @@ async def write(call: Call) -> Response:
 
 
 def _require_accessible_task(call: Call) -> Task:
-    """Return the container that the path names, after checking that the client may access its files. Raises
-    ApiError.
+    """Return the container that the path names, after checking that the client may access its files.
+
+    Raises ApiError.
     """
     task = require_placed_task(call)
     authorise_container_access(call.state, call.author, task, f"container {task.id}")

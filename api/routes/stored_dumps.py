@@ -78,8 +78,9 @@ def require_dump_loader_app(call: Call, spec: BackupSpec, volume: Volume, node_i
 async def restore_dump(
     call: Call, spec: BackupSpec, volume: Volume, app: str, backup: str, require_undo: bool
 ) -> LoadedDump:
-    """Load a dump by running the load command in `app`, which comes from `require_dump_loader_app`. Raises
-    VolumeError.
+    """Load a dump by running the load command in `app`, which comes from `require_dump_loader_app`.
+
+    Raises VolumeError.
     """
     request = RestoreDumpRequest(
         schedule=spec.name, backup=backup, volume=volume.name, app=app, require_undo=require_undo

@@ -141,10 +141,10 @@ async def preview_replacement(call: Call) -> Response:
 
 
 async def _find_replacement_source(call: Call, volume: Volume, order: str) -> _ReplacementSource | None:
-    """Return the source of the data that the requested operation (`order`: restore, rollback, reset or undo) would put
-    into the volume.
+    """Return the source of the data that the requested operation would put into the volume.
 
-    Returns None for a reset, and for a restore from an uploaded file. Raises ApiError or VolumeError.
+    `order` is the operation: restore, rollback, reset or undo. Returns None for a reset, and for a restore from an
+    uploaded file. Raises ApiError or VolumeError.
     """
     if order == "undo":
         copy, apps = (

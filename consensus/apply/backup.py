@@ -134,8 +134,9 @@ def trigger(draft: Draft, command: TriggerBackup) -> AnyOutcome:
 
 
 def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
-    """Start or skip a scheduled backup. Do nothing if its due time was already handled, such as by a previous
-    leader.
+    """Start or skip a scheduled backup.
+
+    Do nothing if its due time was already handled, such as by a previous leader.
     """
     schedule = draft.state.backup_schedules.get(command.name)
     if schedule is None:

@@ -99,8 +99,9 @@ def record_live_copy(
 
 
 def record_legacy_copy_missing(draft: Draft, volume: str, node_id: str) -> None:
-    """Record that the volume's data from before feature level 4, when copies were not tracked, is missing on the
-    node.
+    """Record that the volume's legacy data is missing on the node.
+
+    Legacy data dates from before feature level 4, when copies were not tracked.
     """
     _store_live_copy(
         draft, volume, node_id, make_legacy_engine_name(_cluster_id(draft), node_id, volume), "", "missing"

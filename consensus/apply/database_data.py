@@ -70,8 +70,9 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
 
 
 def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
-    """Undo the last replacement of a volume's data. A database also gets back the image that it had before the
-    replacement.
+    """Undo the last replacement of a volume's data.
+
+    A database also gets back the image that it had before the replacement.
     """
     if refusal := volume_data.check_no_other_operation(draft, Step.UNDO, command.name):
         return refusal

@@ -281,8 +281,9 @@ class Draft:
             self.delete(ImageCheck, app.name)
 
     def _record_stopped_replicas(self, app: App, previous_replicas: int) -> None:
-        """Store an app's previous replica count when it is scaled to zero, and delete that record when it is scaled
-        up.
+        """Store an app's previous replica count when it is scaled to zero.
+
+        The record is deleted when the app is scaled up.
         """
         if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
             deployment = self.state.find_deployment(app)

@@ -54,8 +54,9 @@ def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
 
 
 def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
-    """Delete a provider and suspend its users. A new provider with the same issuer reactivates them when they log
-    in.
+    """Delete a provider and suspend its users.
+
+    A new provider with the same issuer reactivates them when they log in.
     """
     if (provider := draft.state.login_providers.get(command.name)) is not None:
         for account in _list_active_accounts(draft.state, provider):

@@ -64,8 +64,9 @@ def _check_feature_level(draft: Draft, node_id: str, facts: NodeFacts) -> AnyOut
 
 
 def _refuse_floating_address(draft: Draft, facts: NodeFacts) -> AnyOutcome | None:
-    """Refuse a node that advertises a floating address, because its traffic would reach the address's current
-    holder.
+    """Refuse a node that advertises a floating address.
+
+    The node's traffic would reach the address's current holder.
     """
     if facts.address not in draft.state.addresses:
         return None

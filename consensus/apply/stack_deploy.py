@@ -317,8 +317,9 @@ def _mark_new_versions_seen(draft: Draft, apps: Iterable[App]) -> None:
 
 
 def _mark_restored_versions_seen(draft: Draft, stack: str) -> None:
-    """Mark the secret versions that a rollback stores again as seen, so that apps which have those values do not
-    restart.
+    """Mark the secret versions that a rollback stores again as seen.
+
+    This keeps apps that already have those values from restarting.
     """
     if draft.state.feature_level >= STORED_SOURCES:
         _mark_new_versions_seen(draft, list_stack_members(draft.state, "apps", stack))

@@ -335,8 +335,9 @@ def confirm_mirror_deletions(draft: Draft, command: ForgetMirrors) -> AnyOutcome
 
 
 def forget_node(draft: Draft, node_id: str) -> None:
-    """Delete a removed node's storage pool and mirror records, so that a new node of that name does not inherit
-    them.
+    """Delete a removed node's storage pool and mirror records.
+
+    Otherwise a new node of that name would inherit them.
     """
     if node_id in draft.state.storage_pools:
         draft.delete(StoragePoolReport, node_id)

@@ -123,8 +123,9 @@ def list_anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = 
 def list_container_anonymous_paths(
     spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()
 ) -> list[str]:
-    """Like `list_anonymous_paths`, for a container of ``upgrade_legacy_volumes(spec)``. Use this when looping over all
-    containers.
+    """Like `list_anonymous_paths`, for a container of ``upgrade_legacy_volumes(spec)``.
+
+    Use this when looping over all containers.
     """
     paths = set(map(normalize_path, container.anonymous_volumes))
     if keeps_image_volumes(spec):

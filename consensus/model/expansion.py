@@ -45,8 +45,9 @@ class Allowance:
         self._bytes = self._values = 0
 
     def spend(self, *, size: int = 0, values: int = 0) -> None:
-        """Charge `size` bytes or characters, and the number of parsed values (or equally cheap steps) given in
-        `values`. Raises TooLarge.
+        """Charge `size` bytes or characters, and `values` parsed values (or equally cheap steps).
+
+        Raises TooLarge.
         """
         self._bytes += size
         self._values += values

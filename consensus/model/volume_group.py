@@ -319,8 +319,9 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DiscardedMirror(Struct, frozen=True, kw_only=True):
-    """A request for a node to delete its mirror snapshots of the volume data named `key`. The row is kept until the
-    node has done so.
+    """A request for a node to delete its mirror snapshots of the volume data named `key`.
+
+    The row is kept until the node has done so.
     """
 
     id: str

@@ -256,8 +256,9 @@ class AcmeClient:
         return self._require_location_header(answer), self._decode(answer, Order)
 
     async def fetch_renewal_window(self, certificate: str) -> RenewalWindow | None:
-        """Return the suggested renewal window for a certificate ID from `compute_renewal_id`, or None if there is
-        none.
+        """Return a certificate's suggested renewal window, or None if there is none.
+
+        The certificate ID comes from `compute_renewal_id`.
         """
         directory = await self._find()
         if not directory.renewal_info:

@@ -297,8 +297,9 @@ def replace_builds_with_images(project: Project, pending: Collection[ServiceBuil
 
 
 def mark_unbuilt_images(plan: Mapping[str, Any]) -> None:
-    """Replace the placeholder digests from `replace_builds_with_images` with "(to be built)" in a dry-run response, in
-    place.
+    """Replace the placeholder digests in a dry-run response with "(to be built)", in place.
+
+    The placeholders come from `replace_builds_with_images`.
     """
     for field in (field for change in plan["objects"] for field in change.get("fields") or ()):
         if field["new"] is not None:

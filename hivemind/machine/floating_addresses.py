@@ -13,7 +13,7 @@ from runtime.peers.errors import IdentityBroken, IdentityMissing
 
 
 def runs_keepalived(data_dir: Path) -> bool:
-    """Return whether the node has started keepalived, as it does for floating addresses on a LAN."""
+    """Return whether the node's keepalived, which serves floating addresses on a LAN, is running now."""
     folder = _find_keepalived_folder(data_dir)
     return folder is not None and Keepalived(folder.path).is_running()
 

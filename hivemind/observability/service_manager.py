@@ -67,7 +67,10 @@ async def is_main_process() -> bool:
 
 
 async def _query_systemctl(*arguments: str) -> str:
-    """Run systemctl and return its output, or "" if systemd is absent or does not respond."""
+    """Run systemctl and return its output.
+
+    Returns "" if systemd is absent, did not start the daemon, or does not respond.
+    """
     if not is_service():
         return ""
     try:

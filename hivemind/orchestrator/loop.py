@@ -1,5 +1,6 @@
-"""The orchestrator's entry point: runs the reconciliation loop (`LeaderTermLoop`) while this node is the Raft
-leader.
+"""The orchestrator's entry point.
+
+It runs the reconciliation loop (`LeaderTermLoop`) while this node is the Raft leader.
 """
 
 from __future__ import annotations

@@ -427,8 +427,9 @@ def _make_call_skipping_errors(
 
 
 def _plan_unplaced_skipping_errors(state: State, plan: Callable[[State], T]) -> T:
-    """Return `plan(state)`, leaving out the unplaced tasks of any app for which it raises. Those tasks stay
-    unplaced.
+    """Return `plan(state)`, leaving out the unplaced tasks of any app for which it raises.
+
+    Those tasks stay unplaced.
     """
     unplaced = state.unplaced_task_ids
     apps = {state.tasks[task_id].app for task_id in unplaced}

@@ -38,8 +38,9 @@ def select_user_declared_tables(state: State) -> dict[str, Any]:
 
 
 def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-    """Return whether two results of `select_user_declared_tables` differ. Only rows written between the two are
-    compared.
+    """Return whether two results of `select_user_declared_tables` differ.
+
+    Only rows written between the two are compared.
     """
     if before["cluster"] != after["cluster"]:
         return True

@@ -32,8 +32,9 @@ _BYTES_PER_CHECK = 8 << 20
 
 
 class ProjectCopy:
-    """An incremental copy of `volume` into the directory `target`. `checkpoint` is called often, and may raise to
-    abort.
+    """An incremental copy of `volume` into the directory `target`.
+
+    `checkpoint` is called often, and may raise to abort.
     """
 
     def __init__(self, volume: AdoptedVolume, target: Path, checkpoint: Callable[[], None]) -> None:

@@ -310,8 +310,9 @@ class Server:
         return problem
 
     async def acknowledge(self, waiters: Collection[str]) -> None:
-        """Stop the commits in `waiters` from waiting for the standby. The commits succeed, and their clients get a
-        warning.
+        """Stop the commits in `waiters` from waiting for the standby.
+
+        The commits succeed, and their clients get a warning.
         """
         keys = ", ".join(map(quote, waiters))
         await self._session.ask(f"SELECT pg_cancel_backend(pid) FROM {_WAITERS} AND {_WAITER} IN ({keys})")

@@ -147,8 +147,9 @@ class ServerSupervisor:
             nursery.cancel_scope.cancel()
 
     async def _try_to_supervise(self) -> bool:
-        """Run `_supervise` once, and return whether it returned normally. Either way, `SyncReplicationFallback` then
-        takes over.
+        """Run `_supervise` once, and return whether it returned normally.
+
+        Either way, `SyncReplicationFallback` then takes over.
         """
         has_returned = is_unfit = is_lost = False
         problem = "the server does not respond"

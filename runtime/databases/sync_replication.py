@@ -86,8 +86,9 @@ class DeliveredRound(Protocol):
 
 
 class SyncRoundSender(Protocol):
-    """The subset of `runtime.volumes.mirrors.sender.ReplicationLink`, the sender of sync rounds, that this module
-    needs.
+    """The subset of the sender of sync rounds that this module needs.
+
+    The sender is `runtime.volumes.mirrors.sender.ReplicationLink`.
     """
 
     @property

@@ -519,8 +519,9 @@ class Engine(Protocol):
         """Return Docker's inspection data of an image. Raises ImageNotFound."""
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
-        """Durably change a container's `ForeignContainerDetails.restart_policy`. Raises ContainerNotFound or
-        InvalidSpec.
+        """Durably change a container's `ForeignContainerDetails.restart_policy`.
+
+        Raises ContainerNotFound or InvalidSpec.
         """
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:

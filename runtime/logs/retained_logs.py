@@ -58,8 +58,9 @@ class _LogMetadata(Struct, frozen=True, kw_only=True):
 
 
 class _IndexEntry(Struct, frozen=True, kw_only=True):
-    """The index entry of a retained log. `former`, the removed container's record, is None for logs of older
-    versions.
+    """The index entry of a retained log.
+
+    `former`, the removed container's record, is None for logs of older versions.
     """
 
     former: FormerContainer | None

@@ -202,8 +202,9 @@ def _render_regsub_chain(folds: Sequence[tuple[str, str]]) -> str:
 
 
 def _render_lookup_key_rules(variable: str, path: str, condition: str) -> Iterator[str]:
-    """Yield rules that set `variable` to the request's `make_path_map_key`, and `variable`_accept_any_port to its
-    wildcard's key.
+    """Yield rules that set `variable` to the request's `make_path_map_key`.
+
+    They also set `variable`_accept_any_port to its wildcard's key.
     """
     yield _set_var_rule("hex", f"{path},bytes(0,{_MAX_KEY_PATH_BYTES}),hex", condition)
     yield _set_var_rule(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)

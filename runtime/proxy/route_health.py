@@ -44,8 +44,9 @@ class ProbeResult(Struct, frozen=True):
 
 
 class RouteFailure(Struct, frozen=True):
-    """A diagnosed failure of a route: the reason, whether the route is merely slow, and whether the failure is
-    persistent.
+    """A diagnosed failure of a route.
+
+    It records the reason, whether the route is merely slow, and whether the failure is persistent.
     """
 
     reason: str

@@ -160,8 +160,9 @@ def find_unused_images(
 def _find_images_awaiting_index(
     images: Collection[ClusterImage], now_s: float, steps: ClockJumps
 ) -> set[tuple[str, str]]:
-    """Return the (namespace, digest) pairs of recent untagged images, which a later multi-architecture index may refer
-    to.
+    """Return the (namespace, digest) pairs of recent untagged images.
+
+    A later multi-architecture index may refer to them.
     """
     untagged = [row for row in images if row.name.endswith(":")]
     waiting = {

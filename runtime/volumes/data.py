@@ -496,8 +496,9 @@ class VolumeData:
             yield self._directory(name, found), new
 
     def _belongs_in_pool(self, name: str, like: str) -> bool:
-        """Return whether a new copy belongs in the storage pool. A clone that has no record yet follows its source
-        volume.
+        """Return whether a new copy belongs in the storage pool.
+
+        A clone that has no record yet follows its source volume.
         """
         state = self._provider.state()
         is_wanted = is_in_pool(state, like) or (name in state.volumes and belongs_in_pool(state, name))

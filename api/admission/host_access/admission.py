@@ -138,8 +138,9 @@ def authorise_spec(
     before: WorkloadSpec | None,
     strategy: Strategy | None = None,
 ) -> None:
-    """Authorize a new app or job, or a change to the stored spec `before`. `strategy` is the deployment's update
-    strategy.
+    """Authorize a new app or job, or a change to the stored spec `before`.
+
+    `strategy` is the deployment's update strategy.
     """
     authorise_restricted_values(state, author, spec.namespace, spec, before)
     if before is not None:

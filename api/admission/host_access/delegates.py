@@ -21,8 +21,9 @@ def authorise_pipeline_input(state: State, author: RequestAuthor, pipeline: Pipe
 
 
 def authorise_image_change(state: State, author: RequestAuthor, namespace: str, image: str) -> None:
-    """Raise PermissionDenied if a workload with node access would run the stored `image`, and the user lacks node
-    access.
+    """Check that the user may change the stored `image`.
+
+    Raises PermissionDenied if a workload with node access would run the image, and the user lacks node access.
     """
     if not author.may_change_nodes and (reason := owners.explain_privileged_image(state, namespace, image)):
         raise PermissionDenied(f"{reason}, so this needs permission {author.missing_permission_text}")

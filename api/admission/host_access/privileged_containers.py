@@ -129,10 +129,10 @@ def _list_approved_revisions(
 
 
 def _normalise_runtime_fields(state: State, spec: WorkloadSpec) -> dict[str, object]:
-    """Return the fields that decide what a spec runs, normalised so that a stored spec equals the request that wrote
-    it.
+    """Return the fields that decide what a spec runs, in normalised form.
 
-    Stored specs refer to other objects by their state keys, whereas requests use names.
+    Normalising makes a stored spec equal the request that wrote it. Stored specs refer to other objects by their state
+    keys, whereas requests use names.
     """
     written = to_user_facing_spec(state, spec)
     if isinstance(written, AppSpec):

@@ -48,10 +48,9 @@ class StorageClasses:
                 self._default = name
 
     def find_volume_policy(self, name: str | None, place: str) -> PolicyRequest | None:
-        """Return the volume policy that class `name` requests for the claim at `place`; None for another provisioner's
-        class.
+        """Return the volume policy that class `name` requests for the claim at `place`.
 
-        A `name` of None means the default class, and "" means no class.
+        Returns None for another provisioner's class. A `name` of None means the default class, and "" means no class.
         """
         name = self._default if name is None else name
         if name is None:

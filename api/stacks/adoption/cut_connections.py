@@ -62,10 +62,9 @@ def warn_about_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str
 
 
 def order_connected_projects(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> list[str]:
-    """Return the order in which to adopt the project whose containers are `own`, and all projects that share networks
-    with it.
+    """Return the order in which to adopt a project and all projects that share networks with it.
 
-    Returns [] if no other project is connected.
+    `own` holds the project's containers. Returns [] if no other project is connected.
 
     Servers come before their clients and proxies last, since many programs exit if a name does not resolve at their
     start. A client is recognised by variables or arguments that name the server.

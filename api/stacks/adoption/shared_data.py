@@ -29,8 +29,9 @@ class HostPathUse(Struct, frozen=True):
 
 
 def list_host_path_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[HostPathUse]:
-    """List the mounts that may overlap the project's data. Stopped containers count, as a scheduled task may start
-    them.
+    """List the mounts that may overlap the project's data.
+
+    Stopped containers count, as a scheduled task may start them.
 
     `host_paths` maps each path that another stack mounts to that stack, which covers stacks that have no containers.
     """

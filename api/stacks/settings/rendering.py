@@ -288,8 +288,9 @@ class _ManualChangeMerger:
     def _list_data_to_write(
         self, rendered: DesiredObjects, new: Rendered, old: Rendered, specs: Mapping[str, Any]
     ) -> set[_DataKey]:
-        """Return the secrets and config files to write. Others are not rewritten, so manually updated values
-        survive.
+        """Return the secrets and config files to write.
+
+        Others are not rewritten, so manually updated values survive.
         """
         # The newest version of a generated secret may be from a change that was rolled back.
         gained = {

@@ -276,8 +276,9 @@ def _is_rolling_back(state: State, app: App) -> bool:
 
 
 def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
-    """Return the app's deployment if it replaces replicas without a canary phase or manual approval, which may take
-    days.
+    """Return the app's deployment if it replaces replicas without a canary phase or manual approval.
+
+    Those steps may take days.
     """
     deployment = state.find_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS or deployment.promoted:

@@ -47,8 +47,9 @@ def describe_isolation_rule(state: State, owner: str, spec: AppSpec) -> str:
 
 
 def describe_required_isolation(state: State, owner: str, spec: AppSpec) -> str:
-    """Like `describe_isolation_rule`, but return "" if the tasks are exempt because an older version ran them without
-    isolation.
+    """Like `describe_isolation_rule`, but return "" if the tasks are exempt.
+
+    Tasks are exempt if an older version ran them without isolation.
     """
     guard = describe_isolation_rule(state, owner, spec)
     return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt(state, owner) else guard

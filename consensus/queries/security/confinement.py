@@ -11,8 +11,7 @@ from consensus.store.state import State
 
 
 def should_confine_workload(state: State, reach: frozenset[str] | None) -> bool:
-    """Return whether an app or job must be kept off the process engine when a user with this permission scope writes
-    it.
+    """Return whether an app or job must be kept off the process engine, given the scope of the user who writes it.
 
     `reach` is the set of namespaces in which the user has permission, or None for all.
     """

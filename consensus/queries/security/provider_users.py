@@ -17,10 +17,10 @@ def find_account(state: State, issuer: str, subject: str) -> ProviderUser | None
 
 
 def find_login_expiry_s(state: State, account: ProviderUser) -> float | None:
-    """Return the Unix time after which the user must log in again before API keys and pipelines may act on their
-    behalf.
+    """Return the Unix time at which the user's login expires.
 
-    Returns None if the provider has been deleted.
+    After that, the user must log in again before API keys and pipelines may act on their behalf. Returns None if the
+    provider has been deleted.
     """
     provider = find_provider(state, account.issuer)
     return None if provider is None else account.logged_in_at_s + duration_s(provider.offline_lifetime)

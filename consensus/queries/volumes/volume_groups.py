@@ -390,8 +390,9 @@ def list_mounted_volume_sets(state: State) -> Iterator[SpecWithVolumes]:
 def list_connected_volume_sets(
     state: State, volumes: Iterable[str], further: Iterable[SpecWithVolumes] = ()
 ) -> list[SpecWithVolumes]:
-    """Return the entries of `list_mounted_volume_sets` and `further` that share volumes with `volumes`, even
-    indirectly.
+    """Return the volume sets that share volumes with `volumes`, even indirectly.
+
+    The sets are taken from `list_mounted_volume_sets` and `further`.
     """
     unread: dict[str, list[SpecWithVolumes]] = defaultdict(list)
     found: list[SpecWithVolumes] = []

@@ -68,8 +68,9 @@ class LogMatching(SyncObjBase):
         self.pass_to_pysyncobj(node, message)
 
     def _report_divergence(self, node: Node, index: int) -> None:
-        """Report to the leader that the two logs have diverged at entry `index`. Raises `LogDiverged` the second
-        time.
+        """Report to the leader that the two logs have diverged at entry `index`.
+
+        Raises `LogDiverged` the second time.
         """
         if self._has_objected:
             raise LogDiverged(node.id, index, self.snapshots.path.parent)

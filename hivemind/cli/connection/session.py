@@ -103,8 +103,9 @@ class Session(Struct, frozen=True):
         return link, continuity
 
     def _connect(self) -> tuple[Link, Continuity, socket | None]:
-        """Call `_choose_target` once per command and cache the result, because a second call could fail in an
-        outage.
+        """Call `_choose_target` once per command and cache the result.
+
+        A second call could fail in an outage.
         """
         given = self.given_link
         key = (self.server, self.token, self.fails_over, given and (given.ca, *given.servers))

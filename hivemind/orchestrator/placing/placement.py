@@ -138,8 +138,9 @@ def _place_or_preempt(
 
 
 def _explain_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
-    """Return `decision`, with a message about the unavailable node if the task is unplaced because its data is
-    there.
+    """Return `decision`, with an explanation if the task is unplaced because its data is on an unavailable node.
+
+    The message describes that node.
     """
     if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
         return decision

@@ -104,8 +104,9 @@ def _timeout_at_s(state: State, run: PipelineRun) -> float:
 
 
 def _give_up_at_s(state: State, run: PipelineRun) -> float:
-    """Return when to fail a run that no node can execute. A run waits indefinitely for nodes that are only in
-    maintenance or draining.
+    """Return when to fail a run that no node can execute.
+
+    A run waits indefinitely for nodes that are only in maintenance or draining.
     """
     docker = docker_nodes(state, run.namespace)
     if any(node.status is NodeStatus.READY and node.obstacle is None for node in docker):

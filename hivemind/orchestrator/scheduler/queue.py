@@ -68,8 +68,9 @@ class _NodeQueue(ABC, Generic[E]):
         self._seen = len(taken)
 
     def _refresh_stale_top_entry(self, candidate: CandidateNode) -> None:
-        """Replace the outdated top entry. If changes are recorded, `_push_changed_nodes` has already added the current
-        one.
+        """Replace the outdated top entry.
+
+        If changes are recorded, `_push_changed_nodes` has already added the current one.
         """
         if self._changes.kept:
             heapq.heappop(self._heap)

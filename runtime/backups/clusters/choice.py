@@ -27,8 +27,9 @@ class ClusterChoice(Struct, frozen=True):
     own: Incarnation | None = None
 
     def select(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
-        """Return the stack's recovery points that belong to the chosen cluster's history, or all of them if none
-        does.
+        """Return the stack's recovery points that belong to the chosen cluster's history.
+
+        Returns all of its recovery points if none does.
         """
         if self.own is not None and (history := self._select_history(self.own, points)):
             return history

@@ -105,8 +105,9 @@ async def expire_unlisted(folders: StackFolders, key: str) -> None:
 
 
 class StackPrune:
-    """Deletes a stack's expired backups and their unused data. The arguments are as for `Repository.prune`. Methods
-    raise StoreError.
+    """Deletes a stack's expired backups and their unused data.
+
+    The arguments are as for `Repository.prune`. Methods raise StoreError.
     """
 
     def __init__(self, folders: StackFolders, last: LastCheck, before_s: float, *, resumes: bool) -> None:

@@ -3,9 +3,10 @@
 **Limits.** Tasks are not isolated: they see the machine's file system, network and processes. They run the machine's
 programs; an image is only a name, except for the built-in `hivemind/whoami`. The engine checks memory and the number of
 processes about every 0.1 s, and kills a task that exceeds a limit. CPU limits use control groups if the daemon may
-create them; otherwise a warning is logged, and there is no limit. `cpu_cores`, `memory_bytes` and `network` have no
-effect on the process. Tasks that share a network get the same address and ports. A stop signals the
-whole process group, whereas Docker signals only the main process.
+create them; otherwise a warning is logged, and there is no limit. `cpu_cores` and `memory_bytes` have no effect on the
+process. If `network` is `host`, the task listens on its container ports instead of ports that the engine chooses;
+`none` is refused. Tasks that share a network get the same address and ports. A stop signals the whole process group,
+whereas Docker signals only the main process.
 
 **Files.** All data of a task is in its directory under the data-dir. A small process per task, the shim, records the
 task's output and exit code. So tasks survive a restart of the daemon, which then finds their state in the files.

@@ -229,8 +229,9 @@ class ProcessEngine:
                 subscription.watch(task.engine_id, started.shim)
 
     def _map_ports(self, task: TaskFiles, others: Sequence[TaskFiles]) -> dict[int, int]:
-        """Choose the actual listening port for each container port, avoiding the ports of the tasks in `others`. Raises
-        EngineBusy.
+        """Choose the actual listening port for each container port, avoiding the ports of the tasks in `others`.
+
+        Raises EngineBusy.
         """
         spec, previous = task.spec, task.run
         if spec.network == "host":

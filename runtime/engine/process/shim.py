@@ -371,7 +371,7 @@ def detach(ready_fd: int) -> None:
 
 
 def noop_signal_handler(number: int, frame: FrameType | None) -> None:
-    """A no-op signal handler. Python writes a signal to the wake-up pipe only if the signal has a handler."""
+    """Do nothing. Python writes a signal to the wake-up pipe only if the signal has a handler."""
 
 
 def shim(folder: str, ready_fd: int) -> None:

@@ -357,8 +357,9 @@ class Resolver:
         return client
 
     def _answer(self, query: bytes, client: Client, *, tcp: bool) -> bytes | ForwardUpstream | None:
-        """Return the cached or cluster answer without its id, `ForwardUpstream` for other names, or None for a
-        non-query.
+        """Return the cached or cluster answer without its id.
+
+        Returns `ForwardUpstream` for other names, and None for a non-query.
         """
         prefix = _cache_prefix(client, tcp=tcp)
         key = client.task_id.encode() + b"/" + prefix + question_key(query)

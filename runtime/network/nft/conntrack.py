@@ -81,8 +81,9 @@ def delete_stale_udp_entries(
 
 
 def delete_stale_udp6_entries(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
-    """Like `delete_stale_udp_entries`, for IPv6 clients of `host`-mode ports. `subnet` is this node's container
-    subnet.
+    """Like `delete_stale_udp_entries`, for IPv6 clients of `host`-mode ports.
+
+    `subnet` is this node's container subnet.
     """
     return _delete_all(_FAMILY_HEADER6, _find_stale_entries6(frontends, ipaddress.IPv6Network(subnet)))
 

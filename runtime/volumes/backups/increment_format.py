@@ -58,8 +58,9 @@ _NOT_REUSED = 255
 
 
 class _Sources(Struct, frozen=True, array_like=True, tag=0):
-    """The first record: the names of the data objects that the backup may need, ending with this backup's own data
-    object.
+    """The first record: the names of the data objects that the backup may need.
+
+    The last name is that of this backup's own data object.
     """
 
     names: list[str]

@@ -211,8 +211,9 @@ class _Move:
         return [copy.volume for copy in copies if copy is not None and not is_pooled(copy.engine_name)]
 
     async def _copy_while_running(self) -> None:
-        """Run copy passes until the cluster has stopped the apps. The cluster refuses to stop them while a job is
-        running.
+        """Run copy passes until the cluster has stopped the apps.
+
+        The cluster refuses to stop them while a job is running.
         """
         await self._create_staging_subvolumes()
         began_s, durations_s = trio.current_time(), list[float]()

@@ -84,8 +84,9 @@ def start_send(snapshot: Path, parent: Path | None) -> AbstractAsyncContextManag
 
 
 def start_receive(folder: Path, lock: int) -> AbstractAsyncContextManager[BtrfsProcess]:
-    """Start `btrfs receive` to create a snapshot in `folder`. The process inherits the descriptor `lock`. Raises
-    OSError.
+    """Start `btrfs receive` to create a snapshot in `folder`.
+
+    The process inherits the descriptor `lock`. Raises OSError.
     """
     # Use a chroot: the stream contains paths and links chosen by apps, and the program runs as root.
     return _start("receive", ["--chroot", str(folder)], inherited=(lock,))

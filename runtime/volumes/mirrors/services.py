@@ -84,8 +84,9 @@ class TicketRequest(Struct, frozen=True):
 
 
 class Ticket(Struct, frozen=True):
-    """Represents a group's writes up to `at_s`. Times are comparable only between tickets of the same `run`, which
-    changes when the writer restarts.
+    """Represents a group's writes up to `at_s`.
+
+    Times are comparable only between tickets of the same `run`, which changes when the writer restarts.
     """
 
     group: str

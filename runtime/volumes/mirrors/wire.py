@@ -44,8 +44,9 @@ SnapshotName = Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
 
 
 class Follow(Struct, frozen=True):
-    """The writer's opening message, which names the group to replicate. `keys` maps each volume to its replication
-    key.
+    """The writer's opening message, which names the group to replicate.
+
+    `keys` maps each volume to its replication key.
     """
 
     group: str

@@ -144,7 +144,10 @@ class PooledVolumes:
         return _read(folder)
 
     def _remove(self, name: str) -> None:
-        """Delete a volume's directory, renaming it first so that a crash cannot leave a partial volume."""
+        """Delete a volume's directory, renaming it first so that a crash cannot leave a partial volume.
+
+        If the disk is too full for the rename, the directory is deleted in place.
+        """
         folder = self._find_folder(name)
         if not folder.exists():
             return

@@ -33,8 +33,9 @@ class _Variables(Struct, frozen=True):
         return self.allowance.spend_text(self.values.get(name, ""))
 
     def choose(self, name: str) -> str:
-        """Return the key to look up for `name`: the name itself or, if it is unset, the key of a fallback database
-        URL.
+        """Return the key to look up for `name`.
+
+        This is the name itself or, if it is unset, the key of a fallback database URL.
         """
         is_filled = self.has_fallbacks and name not in self.values and FALLBACK_PREFIX + name in self.values
         return FALLBACK_PREFIX + name if is_filled else name

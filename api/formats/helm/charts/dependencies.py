@@ -24,8 +24,9 @@ MAX_FETCHED = 200
 
 
 async def add_missing_subcharts(archive: bytes, repository_at: RepositoryResolver, fetch: Fetch) -> bytes:
-    """Return the chart archive with its missing subcharts added. These are listed in Chart.yaml but absent from
-    `charts/`.
+    """Return the chart archive with its missing subcharts added.
+
+    These are listed in Chart.yaml but absent from `charts/`.
     """
     chart = await trio.to_thread.run_sync(read_archive, archive)
     fetched: dict[str, bytes] = {}
