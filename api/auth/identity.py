@@ -32,7 +32,7 @@ class RunScope(Struct, frozen=True, kw_only=True):
     may_be_granted: bool = False
 
     def limit(self, need: RequiredPermission) -> NamespaceScope:
-        """Return the namespaces in which a run may exercise `need`, provided that its owner may.
+        """Return the namespaces in which a pipeline run has the permission `need`, if its owner has it.
 
         `api.admission.pipeline_runs` applies further limits.
         """

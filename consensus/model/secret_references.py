@@ -28,7 +28,7 @@ EXPANDED_FIELDS = frozenset({
 
 
 def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
-    """Yield (reference name, variable name, value) for each variable that is long enough to be replaced by a reference.
+    """Yield (reference name, variable name, value) for each value that is long enough to be replaced by a reference.
 
     If several variables map to the same reference name, the first gets it and later ones get a numeric suffix.
     """

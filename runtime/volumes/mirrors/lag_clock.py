@@ -33,7 +33,7 @@ def read_stamp() -> Stamp:
 
 
 def advance_stamp(stamp: Stamp, writer_s: float) -> Stamp:
-    """Return `stamp` advanced by `writer_s` seconds of the writer's clock, rounded down to allow for drift."""
+    """Return `stamp` advanced by `writer_s` seconds of the writer's clock, reduced slightly to allow for drift."""
     passed_s = writer_s * _SLOWEST_RATE
     return Stamp(stamp.boot_id, stamp.boot_s + passed_s, stamp.wall_s + passed_s)
 

@@ -51,7 +51,7 @@ def run_sso_login(session: Session, provider: str | None, *, has_browser: bool) 
 def can_open_browser() -> bool:
     """Return whether a graphical browser would open on the user's own screen.
 
-    That is not the case over SSH, or if only a text browser could open in this terminal.
+    That is not the case over SSH, or if only a text browser could open in this terminal. `BROWSER` overrides both.
     """
     if os.environ.get("BROWSER"):
         return True
