@@ -8,7 +8,7 @@ backup_progress.py      waits for the backups of stacks
 changes.py              shows what a deploy has changed, and waits for the changes to take effect
 connection.py           the cluster connection interface that these functions need
 database_passwords.py   waits until a stack's database and its client apps use a new password
-make_deployment_progress.py  waits for an app's deployment and its new replicas, or rolls the deployment back
+deployment_progress.py  waits for an app's deployment and its new replicas, or rolls the deployment back
 diagnosis.py            explains why an app's containers are not serving
 events.py               prints the progress events that the deploy library reports
 older_clusters.py       coordinates a stack deploy on an older cluster (below feature level 6)

@@ -10,12 +10,12 @@ probing            pure: which health probes a task needs
 observations       pure: adds closed ports and crash loops to the results of the health checks
 port_names         pure: resolves port names in health checks to numbers
 container_exit     pure: why a container exited
-identify_former_container  pure: identifies an unknown container from its labels
+former_container   pure: identifies an unknown container from its labels
 container_spec     pure: translates an app's spec into the engine's container spec
 service_links      pure: Kubernetes-style environment variables for Services
 
 replica            pure: when each container of a replica with sidecars may start and stop
-make_side_specs    pure: the specs of sidecars and init containers
+side_specs         pure: the specs of sidecars and init containers
 
 driver             feeds inputs to the lifecycles and performs their effects
 replicas           orders the starts and stops of each replica's containers

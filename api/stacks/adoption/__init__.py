@@ -2,7 +2,7 @@
 
 container_comparison.py  compares a compose container, field by field, with the stack service that replaces it
 cut_connections.py       finds the network connections that the adoption breaks
-plan_data_mounts.py      plans which of the project's data is copied to which volume of the stack
+data_plan.py             plans which of the project's data is copied to which volume of the stack
 images.py                pins the stack to the images that the project is already running
 messages.py              request and response types
 planner.py               plans an adoption

@@ -22,8 +22,8 @@ For durable responses, which are delayed until the request's writes are replicat
 
 barrier    on the responding node: waits until all writers of the namespace confirm their writes
 tickets    on a writer: serves the calls of `barrier`
-in_sync    on a writer: tracks which mirrors must have a write, and records that set in the Raft log continuity on a
-writer: tracks how long its volumes have gone without losing a write
+in_sync    on a writer: tracks which mirrors must have a write, and records that set in the Raft log
+continuity  on a writer: tracks how long its volumes have gone without losing a write
 
 On a mirror:
 
