@@ -200,6 +200,7 @@ async def test_cluster_token_alerts_metrics(admin: Any, world: Any) -> None:
             "acknowledged_by": None,
             "acknowledged_at": None,
             "title": "Notice",
+            "cause": None,
         }
     ]
     assert (await admin.get("/health"))["alerts"]["warning"] == 1

@@ -20,7 +20,7 @@ from tests.api.test_host_fields import inside
 
 ROOT = Path(__file__).parents[3]
 OPENS = re.compile(
-    r"(values|secrets)\.open\b|\.config_versions\b|\b(load_(files|decrypted|variables|record|revision|repositor\w+)|open_secret|list_existing_contents)\(|SecretReader"
+    r"(values|secrets)\.open\b|\.config_versions\b|\b(load_(files|decrypted_values|variables|record|revision|repositor\w+)|open_secret|list_existing_contents)\(|SecretReader"
 )
 NAMES_DATA = re.compile(r"(^|_)secrets?$|^secret_variables$|^configs$|^basic_auth$|^acme_ca$")
 NAMES_PLACE = re.compile(
