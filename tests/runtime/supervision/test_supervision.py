@@ -64,7 +64,7 @@ def test_the_description_of_an_error_has_its_place_but_not_its_text():
     with record_failures() as errors:
         collect("app", ["hunter2"], lambda name: [int(name)])
     assert describe_error_location(ExceptionGroup("", [errors["app hunter2"]])).startswith(
-        "ValueError in containment.py:"
+        "ValueError in error_boundary.py:"
     )
 
 
