@@ -39,7 +39,7 @@ _PEER_MODULES = (
     "runtime.node.resource_sampler",
 )
 _PEER_IMPORT = re.compile(r"^from (runtime\.peers|hivemind\.peer|[\w.]+\.wire)\b", re.MULTILINE)
-_DECODING = re.compile(r"_?(convert|Decoder|decode\w*|declare\w*|receive|ask)")
+_DECODING = re.compile(r"_?(convert|Decoder|decode\w*|declare\w*|receive|ask|call_leader)")
 
 
 def describe_type(kind: inspect.Type, path: str = "", parents: tuple[type, ...] = ()) -> Iterator[str]:

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 each_release = pytest.mark.parametrize("release", FULLY_RECORDED, ids=name_folder)
 HARMLESS_TEXTS = {
     # The same text is now composed of two parts.
-    ("consensus.queries.security.owners.find_owner_fault", "its owner {} lacks permission {}{}"),
+    ("consensus.queries.owners.find_owner_fault", "its owner {} lacks permission {}{}"),
     # A part of a regular expression in 0.5.0. Later releases parse escapes in character classes, and that must stay.
     ("consensus.model.path_patterns._translate", "[{}]"),
 }
@@ -63,12 +63,12 @@ def test_the_fingerprint_texts_of_a_release_are_kept(release, sources):
 @pytest.mark.parametrize(
     ("module", "old", "new", "is_breaking"),
     [
-        ("queries.leaving", "no other could run", "no other node could run", True),
+        ("queries.nodes.leaving", "no other could run", "no other node could run", True),
         ("outcomes", "!r}", "}", True),
         ("replica.state_machine", "was answered before", "is a duplicate", True),
         ("model.address", "expected ", "wanted ", True),
         ("model.volume_group", "expected ", "wanted ", True),
-        ("queries.owners", "_explain_lack", "_describe_missing_permission", False),
+        ("queries.security.owners", "_explain_missing_permission", "_describe_missing_permission", False),
         ("outcomes", "\nclass Done(", "\nADDED = 'a new text'\nclass Done(", False),
     ],
 )
