@@ -104,7 +104,9 @@ def test_a_command_moves_to_a_saved_node_and_stays_there():
 def test_every_command_gets_its_clients_from_the_session():
     """Only those wait through outages. `wait` has a loop of its own, and the daemon repeats a deploy from git."""
     root = Path(hivemind.__file__).parent
-    files = [each for name in ("cli", "deploying", "git_deploy_worker", "progress") for each in (root / name).rglob("*.py")]
+    files = [
+        each for name in ("cli", "deploying", "git_deploy_worker", "progress") for each in (root / name).rglob("*.py")
+    ]
     found = {str(each.relative_to(root)) for each in files if re.search(r" (Plain|Sync)?Client\(", each.read_text())}
     assert found == {
         "cli/connection/session.py",
