@@ -31,7 +31,7 @@ BOUNDED = {
     "StateMachine.checkpoints": "consensus.replica.state_machine.CHECKPOINTS_KEPT",
     "Journal._entries": "RaftConfig.snapshot_after_entries",
     "Segment.ends": "RaftConfig.segment_bytes",
-    "Frames._frames": "api.events.frames.MAX_CACHE_BYTES",
+    "FrameCache._frames": "api.events.frames.MAX_CACHE_BYTES",
     "OrderedKeys._rows": "one table, as it was at the last list",
     "OrderedKeys._places": "the keys of that table",
     "OrderedKeys._lists": "the keys of that table",

@@ -220,4 +220,4 @@ def test_each_exception_is_still_a_scan_that_shows(work, change):
 
 
 def test_only_the_orchestrator_wakes_at_each_entry(work):
-    assert work[add_secret][1].woken - {"Watch.wait_for"} == {"Term._follow_replica"}
+    assert work[add_secret][1].woken - {"AppliedIndexWatch.wait_for"} == {"LeaderTermLoop._follow_replica"}
