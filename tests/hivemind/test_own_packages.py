@@ -49,5 +49,5 @@ def test_the_client_works_beside_foreign_modules(foreign: Path) -> None:
 
 def test_the_command_imports_its_own_packages(foreign: Path) -> None:
     assert "--data-dir" in run(foreign, sys.executable, "-m", "hivemind", "daemon", "--help")
-    put_first = f"from hivemind import own_packages; own_packages.put_first(); {DAEMON}"
-    assert run(foreign, sys.executable, "-c", put_first).strip() == str(ROOT / "consensus/store/state.py")
+    install_finder = f"from hivemind import own_packages; own_packages.install_finder(); {DAEMON}"
+    assert run(foreign, sys.executable, "-c", install_finder).strip() == str(ROOT / "consensus/store/state.py")

@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.needs("root", "nft")
 
 _IMPATIENT = (
-    "import runpy; from hivemind.node import address_change as module; module.POLL_S = module.SETTLE_S = 0.5;"
+    "import runpy; from hivemind.node.host import address_change as module; module.POLL_S = module.SETTLE_S = 0.5;"
     " runpy.run_module('hivemind', run_name='__main__')"
 )
 """The program with a short wait before it accepts a new address."""

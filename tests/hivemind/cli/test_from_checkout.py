@@ -201,7 +201,7 @@ def test_a_variable_stays_one_text_and_unknown_ones_stay():
 _CONFINED = """
 import json, socket, subprocess, sys
 from pathlib import Path
-from hivemind.git_deploy_worker import confinement
+from hivemind.git_deploy_worker import sandbox
 from tests.hivemind.cli.test_from_checkout import DEEP_CASES, try_deploy
 
 def attempt(work):
@@ -214,8 +214,8 @@ def attempt(work):
 top = Path(sys.argv[1])
 root, scratch = top / "checkout", top / "scratch"
 own, other = (socket.create_server(("127.0.0.1", 0)) for _ in range(2))
-program = confinement._list_program_folders()
-confinement.restrict_by_hook(root, program, scratch, own.getsockname())
+program = sandbox._list_program_folders()
+sandbox.restrict_by_hook(root, program, scratch, own.getsockname())
 said = {case: try_deploy(root, case) for case in DEEP_CASES}
 said["hook"] = [
     attempt(lambda: (root / "new").write_text("")),
@@ -228,7 +228,7 @@ import ctypes
 def open_in_c(path):
     return ctypes.CDLL(None).open(bytes(path), 0) >= 0
 before = open_in_c(top / "outside/private.env")
-if confinement.restrict_by_kernel([root], scratch):
+if sandbox.restrict_by_kernel([root], scratch):
     said["kernel"] = [before, open_in_c(top / "outside/private.env"), open_in_c(root / "dependency/Chart.yaml")]
 print(json.dumps(said))
 """
