@@ -15,7 +15,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.census import AWAITS
+from tests.support.census import AWAITS, find_gains
 from tests.support.cluster import Cluster, Node
 from tests.support.counted_daemon import PROGRAM, Census, take_census
 from tests.support.cycles import app_cycle, run_cycles, wide_cycle
@@ -81,10 +81,10 @@ def counted_cluster(request: pytest.FixtureRequest, folder: Path, engine: str, n
 
 def find_growth(before: Census, after: Census) -> dict[str, int]:
     """What has gained one or more for each cycle, with its gain. Each of two nodes serves half of the cycles."""
-    held = Counter(after.references) - Counter(before.references)
-    garbage = Counter(after.garbage) - Counter(before.garbage)
-    gains = held | Counter({f"garbage: {name}": n for name, n in garbage.items() if not name.startswith(SHORT_LIVED)})
-    return {name: gain for name, gain in gains.items() if gain >= MORE_CYCLES / 2 and name not in BY_CHANCE}
+    held = find_gains(before.references, after.references, MORE_CYCLES / 2)
+    garbage = find_gains(before.garbage, after.garbage, MORE_CYCLES / 2)
+    gains = held | {f"garbage: {name}": n for name, n in garbage.items() if not name.startswith(SHORT_LIVED)}
+    return {name: gain for name, gain in gains.items() if name not in BY_CHANCE}
 
 
 def wait_level(node: Node, first: Census, second: Census) -> None:

@@ -10,7 +10,7 @@ import functools
 import gc
 import sys
 from collections import Counter, deque
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 from types import AsyncGeneratorType, CodeType, CoroutineType, FrameType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
@@ -27,6 +27,8 @@ _FRAMES = {CoroutineType: "cr_frame", GeneratorType: "gi_frame", AsyncGeneratorT
 _OF_AWAITS = frozenset((*_FRAMES, *_PLAIN, FunctionType))
 AWAITS = "(awaits)"
 """The holder of the links and names of coroutines. Their number depends on where each task happens to wait."""
+FRAMES = "(frames)"
+"""Takes the place of a variable's name in the holder that counts a function's frames, as in `Agent.run:(frames)`."""
 
 
 def count_references(roots: Iterable[object], *, skipped: Container[str] = ()) -> Counter[str]:
@@ -55,6 +57,20 @@ def count_references(roots: Iterable[object], *, skipped: Container[str] = ()) -
                 seen[id(child)] = child
                 queue.append((name, child))
     return counts
+
+
+def find_gains(before: Mapping[str, int], after: Mapping[str, int], least: float) -> dict[str, int]:
+    """Return the holders that have gained at least `least` references, with their gains.
+
+    The variables of a function that has gained frames, but fewer than `least`, are left out. Which task waits in it at
+    a census is chance, and one variable, such as a closure, can hold several references.
+    """
+    gains = Counter(after) - Counter(before)
+    return {
+        name: gain
+        for name, gain in gains.items()
+        if gain >= least and not 0 < gains[f"{name.partition(':')[0]}:{FRAMES}"] < least
+    }
 
 
 def count_garbage() -> Counter[str]:
@@ -133,7 +149,7 @@ def _variables(value: Any, kind: type) -> dict[str, object]:
         return {f"{value.__name__}.{name}": child for name, child in vars(value).items()}
     if kind in _FRAMES or kind is FrameType:
         frame = value if kind is FrameType else getattr(value, _FRAMES[kind])
-        found = {} if frame is None else frame.f_locals
+        found = {} if frame is None else {**frame.f_locals, FRAMES: None}
         return {f"{frame.f_code.co_qualname}:{name}": child for name, child in found.items()}
     if issubclass(kind, type) or kind is FunctionType:
         return {}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.support.census import count_references
+from tests.support.census import FRAMES, count_references, find_gains
 
 
 def test_a_variable_counts_only_by_its_name() -> None:
@@ -23,3 +23,17 @@ def test_a_variable_counts_only_by_its_name() -> None:
     items.extend(range(5))
     grown = count_references([running]) - assigned
     assert {name.rpartition(":")[2]: gain for name, gain in grown.items()} == {"items": 5}
+
+
+def test_one_more_waiting_task_is_no_growth_but_many_tasks_and_a_growing_variable_are() -> None:
+    def wait(held: list[int]) -> Iterator[None]:
+        yield
+
+    def find_growth_to(*sizes: int) -> set[str]:
+        before = count_references([wait([0] * 4)])
+        after = count_references([wait([0] * size) for size in sizes])
+        return {name.partition(":")[2] for name in find_gains(before, after, 3) if ":" in name}
+
+    assert find_growth_to(4, 4) == set()
+    assert find_growth_to(4, 4, 4, 4) == {"held", FRAMES}
+    assert find_growth_to(7) == {"held"}
