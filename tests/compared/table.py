@@ -9,6 +9,9 @@ from tests.compared.project import read_projects
 PAGE = Path(__file__).parents[2] / "hivemind/docs/reference/compose-behaviour.md"
 _PAGE = """# Compose compatibility
 
+This page lists where a compose project behaves differently than under Docker Compose. For example, a restart creates
+new containers, so only the files in volumes survive it.
+
 Of {all} tested behaviours, {same} are the same under Docker Compose and on a one-node cluster. A deploy and
 `stack diff` report the others before anything changes. Several nodes add
 [more differences](compose.md#differences-from-docker-compose).
