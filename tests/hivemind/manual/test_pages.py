@@ -41,6 +41,12 @@ def test_reference_pages_open_with_a_paragraph() -> None:
     assert [topic for topic, kind in after_title.items() if kind != "paragraph_open"] == []
 
 
+def test_reference_pages_open_with_an_example() -> None:
+    """The first 20 lines, which a reader sees without scrolling, have a code block or an example in words."""
+    openings = {page.stem: " ".join(page.read_text().splitlines()[:20]) for page in (DOCS / "reference").glob("*.md")}
+    assert [topic for topic, text in openings.items() if "```" not in text and "for example" not in text.lower()] == []
+
+
 _UNTAGGED = re.compile(
     r"""(?:\bimage"?: "?|--image[ =])([a-z][\w./-]*)(?![\w./:@…-])"""
     r"|hivemind run [^\n`#]*? (nginx|postgres|redis|mysql|mariadb|alpine|busybox)(?![\w./:-])"
