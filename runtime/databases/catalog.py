@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
+from consensus.encoding.timestamp import format_utc
 from runtime.databases.positions import Timeline
 from runtime.volumes.backups.names import BackupName
 
@@ -195,6 +196,38 @@ class RestoreChain(Struct, frozen=True):
         return [chunk for chunk, _ in self.chunks[: next(enough, len(self.chunks)) + 1]]
 
 
+class WalGap(Struct, frozen=True, kw_only=True):
+    """A place where a history's WAL is missing or damaged, although the archive has later WAL.
+
+    Attributes:
+        marker: the zero-length chunk at the start of the gap, for a `DamageMarker`.
+        after_ms: the last time that can be restored before the gap; 0 if the history has no base backup.
+        until_ms: the time of the next usable base backup or, if the gap `is_final`, of the last archived commit.
+        is_final: whether no usable base backup follows, so that the history's newest commits cannot be restored.
+        is_marked: whether a verification has already reported the gap.
+    """
+
+    marker: Chunk
+    after_ms: int
+    until_ms: int
+    is_final: bool
+    is_marked: bool = False
+
+    def fails_verification(self, *, is_present: bool) -> bool:
+        """Return whether the gap is new, or cuts off the newest commits of the current data (`is_present`)."""
+        return (is_present and self.is_final) or (bool(self.after_ms) and not self.is_marked)
+
+    def describe(self) -> str:
+        if not self.after_ms:
+            return "no base backup belongs to its WAL"
+        missing, until = f"WAL is missing after {format_utc(self.after_ms / 1000)}", format_utc(self.until_ms / 1000)
+        if not self.is_final:
+            return f"{missing}, so no time from then until {until} can be restored"
+        return (
+            f"{missing}, so the later commits{f' (until {until})' * (self.until_ms > self.after_ms)} cannot be restored"
+        )
+
+
 class Catalog:
     """An in-memory index of the objects in a WAL archive and of its schedule's backups.
 
@@ -282,6 +315,32 @@ class Catalog:
     def list_chains(self, history: History) -> list[RestoreChain]:
         """Return one chain for each gap-free period of the history, oldest first."""
         return list(self._iterate_chains(history, self.map_bases_to_backups(history), skips=True))
+
+    def list_gaps(self, history: History) -> list[WalGap]:
+        """Return the gaps in the history's WAL, oldest first. The loss of its very last chunks leaves no trace."""
+        marked = [each for each in self.damaged if isinstance(each, Chunk) and each.history == history]
+        chunks = [*(each for each in self.list_entries(history) if isinstance(each, Chunk)), *marked]
+        if not chunks:
+            return []
+        last, last_ms = max((each.timeline, each.end) for each in chunks), max(each.until_ms for each in chunks)
+        if not (chains := self.list_chains(history)):
+            return [WalGap(marker=Chunk(history, *last, last[1]), after_ms=0, until_ms=last_ms, is_final=True)]
+        gaps = []
+        # Several base backups can depend on the same missing chunk.
+        ends = sorted({each.end for each in chains})
+        for timeline, position in (each for each in ends if each < last):
+            cut = [each for each in chains if each.end == (timeline, position)]
+            later_ms = [each.base.at_ms for each in chains if each.end > (timeline, position)]
+            gaps.append(
+                WalGap(
+                    marker=Chunk(history, timeline, position, position),
+                    after_ms=max(each.until_ms for each in cut) or cut[0].base.at_ms,
+                    until_ms=min(later_ms, default=last_ms),
+                    is_final=not later_ms,
+                    is_marked=any(each.timeline == timeline and each.start <= position <= each.end for each in marked),
+                )
+            )
+        return gaps
 
     def iterate_chains_to(self, history: History, at_s: float | None) -> Iterator[RestoreChain]:
         """Yield every chain that can restore the Unix time `at_s`, newest base backup first.

@@ -16,7 +16,7 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged
 from runtime.databases.archive_inventory import ScheduleArchive, format_utc_second
-from runtime.databases.catalog import Catalog, Chunk, RestoreChain
+from runtime.databases.catalog import Catalog, Chunk, RestoreChain, WalGap
 from runtime.databases.histories import TIME_TOLERANCE_S
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.restore import AttemptFailed, fetch_wal, recover
@@ -53,7 +53,10 @@ async def plan_replay(
         f" {format_utc_second(until_s)} follow this recovery point without a gap"
     )
     replay = WalReplayPlan(point, source, chain) if chain is not None and until_s > point.at_s else None
-    return replay, [gap] if newest_s > until_s + TIME_TOLERANCE_S else []
+    # The tolerance is for other histories. In the volume's own, even a short gap loses commits.
+    gaps = await trio.to_thread.run_sync(_list_gaps, source.catalog, entry.line)
+    is_cut = any(each.is_final and each.until_ms / 1000 > until_s for each in gaps)
+    return replay, [gap] if is_cut or newest_s > until_s + TIME_TOLERANCE_S else []
 
 
 async def run_replay(workbench: Workbench, replay: WalReplayPlan, spec: AppSpec, engine_name: str) -> None:
@@ -69,6 +72,10 @@ async def run_replay(workbench: Workbench, replay: WalReplayPlan, spec: AppSpec,
         problem = f"the archived commits cannot be replayed: {error}; `{command}` restores the stack without them"
         is_unreachable = isinstance(error, AttemptFailed) and error.chunk is not None and not error.is_damage
         raise (StoreError if is_unreachable else DatabaseFailed)(problem) from error
+
+
+def _list_gaps(catalog: Catalog, line: str) -> list[WalGap]:
+    return [gap for history in catalog.histories if history.line == line for gap in catalog.list_gaps(history)]
 
 
 def _find_chain(catalog: Catalog, line: str) -> tuple[RestoreChain | None, float]:

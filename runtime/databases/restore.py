@@ -175,6 +175,10 @@ class Restorer:
                 continue
             used = f"{chain.backup} of schedule {short(source.schedule)} was used instead"
             warnings += [f"{problem}; {used}" for problem in problems]
+            if request.at_s is None:
+                gaps = await trio.to_thread.run_sync(source.catalog.list_gaps, chain.base.history)
+                later = (each for each in gaps if each.after_ms >= chain.until_ms)
+                warnings += [f"schedule {short(source.schedule)}: {each.describe()}" for each in later]
             until_s, history = chain.until_ms / 1000, newest.history.id
             return replace(
                 restored, until_s=until_s, history=history, origin=describe_origin(newest), warnings=warnings

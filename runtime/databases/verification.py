@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import trio
 
-from consensus.encoding.timestamp import format_utc
 from runtime.databases.archive import ObjectDamaged, WalArchive
 from runtime.databases.archiver import Archiver
 from runtime.databases.catalog import Base, Catalog, Chunk, DamageMarker, Entry, History
@@ -50,9 +49,10 @@ async def verify_archive(
     try:
         catalog = await reader.read_all()
         for history in await reader.list_own_histories(catalog):
-            for gap, problem in await trio.to_thread.run_sync(_list_gaps, catalog, history, history.line == line):
-                problems.append(problem)
-                await archive.mark_damaged(gap)
+            for gap in await trio.to_thread.run_sync(catalog.list_gaps, history):
+                if gap.fails_verification(is_present=history.line == line):
+                    problems.append(gap.describe())
+                    await archive.mark_damaged(gap.marker)
     finally:
         # Also after a failure, since some objects may have been marked by then.
         loss = "" if archiver is None else await archiver.review()
@@ -180,26 +180,3 @@ def _list_objects_to_verify(catalog: Catalog, histories: Iterable[History]) -> l
         for chain in filter(None, (newest, *reversed(catalog.list_chains(history)))):
             needed += [chain.base, *(chunk for chunk, _ in chain.chunks)]
     return list(dict.fromkeys(needed))
-
-
-def _list_gaps(catalog: Catalog, history: History, is_present: bool) -> list[tuple[Chunk, str]]:
-    """Return the gaps in a history's WAL, each with a message.
-
-    A gap with a damage marker was reported earlier. It is returned again only if it is in the current data and no base
-    backup follows it.
-    """
-    chains, ends = catalog.list_chains(history), catalog.map_timeline_ends(history)
-    marked = [each for each in catalog.damaged if isinstance(each, Chunk) and each.history == history]
-    last = max((*ends.items(), *((each.timeline, each.end) for each in marked)), default=None)
-    if last is None:
-        return []
-    if not chains:
-        return [(Chunk(history, *last, last[1]), "no base backup belongs to its WAL")] if is_present else []
-    gaps, is_cut = [], is_present and all(chain.end < last for chain in chains)
-    for chain in (each for each in chains if each.end < last):
-        timeline, position = chain.end
-        is_known = any(each.timeline == timeline and each.start <= position <= each.end for each in marked)
-        if not is_known or (is_cut and chain is chains[-1]):
-            since = format_utc((chain.until_ms or chain.base.at_ms) / 1000)
-            gaps.append((Chunk(history, timeline, position, position), f"WAL is missing after {since}"))
-    return gaps

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
@@ -44,6 +44,14 @@ class FileMetadata(Struct, frozen=True):
     mtime_ns: int | None = None
 
 
+class ArchiveGap(Struct, frozen=True):
+    """A gap in a database's WAL archive, which ends at the Unix time `until_s`."""
+
+    message: str
+    until_s: float
+    fails_verification: bool
+
+
 class ExportablePoint(ABC):
     """A recovery point that can be verified and exported.
 
@@ -57,6 +65,7 @@ class ExportablePoint(ABC):
         describe_alternatives: describes the points of other clusters that a selection by time could also have meant.
         warn_of_absent: returns warnings about newer recovery points, up to the given time, whose manifest is missing.
         newer_commits: a note about archived database commits that this point does not include, or "".
+        wal_gaps: the gaps in the WAL archives of the point's stack or schedule.
         salvages: whether to skip damaged files, if the format allows it.
         damaged_files: the paths of the damaged files found so far, as keys. It is always empty except for a stack's
             recovery point.
@@ -68,6 +77,7 @@ class ExportablePoint(ABC):
     describe_alternatives: Callable[[], str] | None = None
     warn_of_absent: Callable[[float], Awaitable[list[str]]] | None = None
     newer_commits = ""
+    wal_gaps: Sequence[ArchiveGap] = ()
     salvages = False
     damaged_files: Mapping[str, None] = MappingProxyType({})
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -13,7 +13,7 @@ import trio
 from consensus.model.namespace import flatten_reference
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, parse_selector_cutoff
 from hivemind.recovery.export.location import Passphrase, translate_read_errors
-from hivemind.recovery.export.point import ExportablePoint, ExportError, PointSummary
+from hivemind.recovery.export.point import ArchiveGap, ExportablePoint, ExportError, PointSummary
 from hivemind.recovery.export.stacks import StackPoint
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled_backup
 from hivemind.recovery.export.wal import WAL, WalPoint
@@ -24,7 +24,7 @@ from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.names import make_base_backup_name
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.databases.catalog import Catalog, parse_damage, parse_entry
+from runtime.databases.catalog import Catalog, Chunk, parse_damage, parse_entry
 from runtime.volumes.archives import sealing
 from runtime.volumes.archives.archive import DUMP_MARKS
 from runtime.volumes.backups.encrypted_chunks import read_stored
@@ -82,18 +82,17 @@ async def _find_points_in_repository(
         meant = choice.select(points)
         damaged = (await repository.list_points(stack)).damaged if listing.damaged else {}
         doubt, meant_ids = _explain_no_default_point(PointListing(meant, damaged)), {each.id for each in meant}
-        wal = {
-            cluster: await _find_stack_wal_points(
-                repository, [each for each in points if each.incarnation == cluster], passphrase
-            )
-            for cluster in dict.fromkeys(each.incarnation for each in points)
-        }
+        wal, gaps = dict[str, list[WalPoint]](), dict[str, list[ArchiveGap]]()
+        for cluster in dict.fromkeys(each.incarnation for each in points):
+            own = [each for each in points if each.incarnation == cluster]
+            wal[cluster], gaps[cluster] = await _find_stack_wal_points(repository, own, passphrase)
         for point in points:
             found.append(made := StackPoint(repository, point))
             made.doubt, made.is_automatic = doubt, point.complete and point.id in meant_ids
             made.describe_alternatives = partial(choice.describe_alternatives, point, points)
             made.warn_of_absent = partial(repository.warn_of_absent, stack, point.incarnation, point.id)
             made.newer_commits = _describe_newer_commits(point, wal[point.incarnation])
+            made.wal_gaps = gaps[point.incarnation]
         found += (each for of_cluster in wal.values() for each in of_cluster)
     return found
 
@@ -125,16 +124,20 @@ def _explain_no_default_point(listing: PointListing) -> str:
 
 async def _find_stack_wal_points(
     repository: Repository, points: Sequence[RecoveryPoint], passphrase: Passphrase
-) -> list[WalPoint]:
-    """Find the WAL recovery points based on `points`, which must all belong to one stack of one cluster."""
+) -> tuple[list[WalPoint], list[ArchiveGap]]:
+    """Find the WAL recovery points and gaps that follow `points`, which must belong to one stack of one cluster."""
     open_folder = partial(repository.open_folder, WAL, points[0].name, incarnation=points[0].incarnation)
-    found: list[WalPoint] = []
+    found, gaps = list[WalPoint](), list[ArchiveGap]()
     for volume in await open_folder().list_folders():
         bases = [(point, entry) for point in points for entry in point.volumes if entry.name == volume]
         backups = {point.id: StackPoint(repository, point).open_volume(entry) for point, entry in bases}
         store, names = open_folder(volume), [make_base_backup_name(*each) for each in bases]
-        found += _list_wal_points(store, await store.list_sizes(), names, backups, passphrase)
-    return found
+        sizes = await store.list_sizes()
+        catalog = _make_catalog(sizes, names)
+        of_volume = _list_wal_gaps(catalog, f"volume {volume} of stack {points[0].name}")
+        found += _list_wal_points(store, sizes, catalog, of_volume, backups, passphrase)
+        gaps += of_volume
+    return found, gaps
 
 
 async def _find_points_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[ExportablePoint]:
@@ -165,18 +168,46 @@ async def _find_points_in_folder(location: Location, folder: str, passphrase: Pa
         )
     points[names[0].text].doubt = explain_ambiguous_restore(list_restore_candidates(stored, names[0].dump))
     wal = location.open(folder, WAL)
-    return [*points.values(), *_list_wal_points(wal, await _list_object_sizes(wal), names, points, passphrase)]
+    wal_sizes = await _list_object_sizes(wal)
+    catalog = _make_catalog(wal_sizes, names)
+    gaps = _list_wal_gaps(catalog, f"schedule {title}")
+    for point in points.values():
+        point.wal_gaps = gaps
+    return [*points.values(), *_list_wal_points(wal, wal_sizes, catalog, gaps, points, passphrase)]
+
+
+def _make_catalog(objects: Collection[str], backups: Sequence[BackupName]) -> Catalog:
+    damaged = [each.entry for each in map(parse_damage, objects) if each is not None]
+    return Catalog(filter(None, map(parse_entry, objects)), backups, damaged)
+
+
+def _list_wal_gaps(catalog: Catalog, subject: str) -> list[ArchiveGap]:
+    """Return the gaps in the WAL archive of `subject`.
+
+    No cluster says which history is the current data, so this takes the one with the newest commit. A gap that the
+    cluster has already marked is only a warning.
+    """
+    entries = (entry for history in catalog.histories for entry in catalog.list_entries(history))
+    newest = max((each for each in entries if isinstance(each, Chunk)), key=lambda each: each.until_ms, default=None)
+    found = []
+    for gap in (gap for history in catalog.histories for gap in catalog.list_gaps(history)):
+        is_present = newest is not None and gap.marker.history == newest.history
+        fails = not gap.is_marked and gap.fails_verification(is_present=is_present)
+        # The WAL of an earlier history outlasts its base backups until the next prune, which is not a loss.
+        if (gap.after_ms or fails) and max(gap.after_ms, gap.until_ms) / 1000 <= _MAX_UNIX_TIME_S:
+            message = f"the WAL archive of {subject} is incomplete: {gap.describe()}"
+            found.append(ArchiveGap(message, gap.until_ms / 1000, fails))
+    return found
 
 
 def _list_wal_points(
     store: BackupStore,
     sizes: Mapping[str, int],
-    names: Sequence[BackupName],
+    catalog: Catalog,
+    gaps: Sequence[ArchiveGap],
     backups: Mapping[str, ExportablePoint],
     passphrase: Passphrase,
 ) -> Iterator[WalPoint]:
-    damaged = [each.entry for each in map(parse_damage, sizes) if each is not None]
-    catalog = Catalog(filter(None, map(parse_entry, sizes)), names, damaged)
     chains = [chain for history in catalog.histories for chain in catalog.list_chains(history)]
     for chain in sorted(chains, key=lambda chain: -chain.until_ms):
         base, history = backups[chain.backup], chain.base.history
@@ -191,7 +222,9 @@ def _list_wal_points(
                 size_bytes=base.summary.size_bytes + sum(sizes[chunk.name] for chunk, _ in chain.chunks),
             )
             forks = catalog.list_forks(history, chain.chunks[-1][0].timeline)
-            yield WalPoint(summary, base, chain, forks, store, passphrase)
+            point = WalPoint(summary, base, chain, forks, store, passphrase)
+            point.wal_gaps = gaps
+            yield point
 
 
 async def _list_object_sizes(store: BackupStore) -> dict[str, int]:
@@ -256,6 +289,13 @@ def choose_point(points: Sequence[ExportablePoint], wanted: str | None) -> Expor
     if wanted is None and points[0].doubt:
         raise ExportError(f"choose a recovery point with --point: {points[0].doubt}")
     if wanted is not None and len(points) > 1:
-        shown = ", ".join(each.summary.point for each in points[:_MAX_SHOWN_NAMES])
+        shown = ", ".join(_describe_point(each.summary) for each in points[:_MAX_SHOWN_NAMES])
         raise ExportError(f"--point: {wanted!r} matches {len(points)} recovery points: {shown}")
     return (select_points(points, "latest") if wanted is None else points)[0]
+
+
+def _describe_point(summary: PointSummary) -> str:
+    """Return a point's ID, with its time range if it has one. The other IDs already contain their time."""
+    if summary.first_s is None:
+        return summary.point
+    return f"{summary.point} ({format_time(summary.first_s)} to {format_time(summary.at_s)})"

@@ -24,6 +24,7 @@ from hivemind.cli.main import cli
 from runtime.backups.repository.names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
 from runtime.databases.catalog import Base, BaseFacts, Chunk, History
+from runtime.databases.point_replay import plan_replay
 from runtime.volumes.archives import sealing
 from runtime.volumes.archives.archive import write_archive
 from runtime.volumes.backups.dump_format import DumpPacker
@@ -238,6 +239,28 @@ def test_a_database_is_exported_with_its_wal(repository):
     export("shop", "--point", "wal", "--to", "out")
     assert Path("out/volume/day").read_text() == "1"
     assert Path("out/wal/000000010000000000000000").read_bytes().rstrip(b"\0") == b"commit"
+
+
+def test_wal_that_is_missing_before_later_wal_is_reported(repository):
+    point = store(repository, 2, number=7)
+    history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
+    facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
+    at_ms = int(point.at_s * 1000)
+    objects = {Base(history, 1, 0, 1, at_ms, 7): msgspec.json.encode(facts)}
+    objects |= {Chunk(history, 1, n, n + 1, at_ms + 1000 * (n + 1)): b"x" for n in range(3)}
+    for entry, data in objects.items():
+        trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
+    assert "incomplete" not in export("--verify").stderr
+    assert not trio.run(plan_replay, repository, point, point.volumes[0])[1]
+    for entry in list(objects)[:-1]:
+        (path := next(Path("backups").rglob(entry.name))).rename("away")
+        warning = "the WAL archive of volume data of stack shop is incomplete"
+        assert export("--verify", status=1).stderr.count(warning) == 1
+        assert warning in export().stderr
+        assert warning in export("shop", "--list").stderr
+        export("--verify", "--point", point.id)
+        assert "without a gap" in trio.run(plan_replay, repository, point, point.volumes[0])[1][0]
+        Path("away").rename(path)
 
 
 def test_a_file_is_extracted_on_windows(repository, monkeypatch):

@@ -126,7 +126,9 @@ def test_a_whole_archive_offers_all_times_since_its_first_base(past):
         base for base, wal in past.contents.items() if isinstance(base, Base) and past.writer.wal[: len(wal)] == wal
     ]
     first_s = min((base.at_ms // 1000 for base in bases), default=past.now_s)
-    assert list_offered(make_catalog(past.contents, past.numbers)) == set(range(first_s, past.now_s))
+    catalog = make_catalog(past.contents, past.numbers)
+    assert list_offered(catalog) == set(range(first_s, past.now_s))
+    assert not bases or not catalog.list_gaps(HISTORY)
 
 
 @pytest.mark.slow

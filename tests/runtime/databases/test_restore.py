@@ -184,3 +184,14 @@ async def test_a_history_is_selected_by_its_id(tmp_path):
         assert (await site.restore(at_s, history=other.id)).history == other.id
     with pytest.raises(VolumeError, match=f"history: .*no history '00000000'.*{other.id}"):
         await site.restore(history="00000000")
+
+
+async def test_latest_warns_of_commits_after_missing_wal(tmp_path):
+    site = await Site().start(tmp_path, "nightly")
+    await site.write("nightly", bases=(0,))
+    assert not (await site.restore()).warnings
+    sorted(tmp_path.glob("nightly/wal/*.wal.*"))[1].unlink()
+    (warning,) = (await site.restore()).warnings
+    assert "WAL is missing after 2023-11-14T22:15:00" in warning
+    assert "until 2023-11-14T22:18:20" in warning
+    assert not (await site.restore(START_S + 50)).warnings

@@ -89,9 +89,18 @@ def export(
             # The list has each stack's default recovery point first.
             for newest in {each.summary.name: each for each in reversed(points)}.values():
                 await _warn_of_missing_points(newest, math.inf)
-            is_good = await _show_points(point_selection.select_points(points, point), output, verify=verify)
-            return is_good and not (verify and problems)
+            shown = point_selection.select_points(points, point)
+            is_good = await _show_points(shown, output, verify=verify)
+            # A backup that --point selects is complete without the WAL.
+            with_wal = (each for each in shown if point is None or each.summary.first_s is not None)
+            gaps = dict.fromkeys(gap for each in with_wal for gap in each.wal_gaps)
+            for gap in gaps:
+                warn(gap.message)
+            return is_good and not (verify and (problems or any(gap.fails_verification for gap in gaps)))
         chosen = point_selection.choose_point(points, point)
+        for gap in chosen.wal_gaps:
+            if gap.until_s > (chosen.summary.first_s or chosen.summary.at_s):
+                warn(gap.message)
         if (limit_s := parse_selector_cutoff(point)) is not None:
             if chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
                 warn(alternatives)
