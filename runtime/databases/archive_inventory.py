@@ -7,7 +7,7 @@ continuous life of the data, and a *span* is a restorable time range within a hi
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import structlog
@@ -19,7 +19,7 @@ from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import format_size
 from runtime.databases.archive import OpenArchive, WalArchive
 from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import Base, BaseFacts, Catalog, History
+from runtime.databases.catalog import Base, BaseFacts, Catalog, History, RestoreChain
 from runtime.databases.histories import RestorableSpan
 from runtime.volumes.backups.store import StoreError
 
@@ -48,9 +48,20 @@ class ArchiveInventory:
     """
 
     namespace: str
+    damaged_points: Collection[str]
     sources: dict[str, ScheduleArchive] = field(default_factory=dict)
     failures: dict[str, str] = field(default_factory=dict)
     spans: list[RestorableSpan] = field(default_factory=list)
+
+    def list_usable_spans(self) -> list[RestorableSpan]:
+        """Return the spans that can be decrypted, without the times that need a damaged recovery point."""
+        return [intact for each in self.spans if not each.is_locked and (intact := each.trim_damaged())]
+
+    def explain_unusable(self) -> dict[str, str]:
+        """For each schedule, describe why `list_usable_spans` omits some or all of its times."""
+        omitted = f"times that need a damaged recovery point are omitted; see `hivemind backup ls {self.namespace}`"
+        damaged = {each.schedule: omitted for each in self.spans if each.trim_damaged() != each}
+        return damaged | self.explain_undecryptable(self.spans) | self.failures
 
     def explain_undecryptable(self, spans: Iterable[RestorableSpan]) -> dict[str, str]:
         """For each schedule whose passphrase cannot decrypt some of `spans`, describe the problem and the remedy."""
@@ -104,18 +115,21 @@ class ArchiveInspector:
         namespace: str,
         line: str | None,
         is_fresh: bool,
+        damaged_points: Collection[str],
     ) -> ArchiveInventory:
         """Read the archives of `schedules` in parallel and return their inventory.
 
         `line` is the lineage ID of the volume's current data, which changes with each restore or rollback. With
         `is_fresh`, running archivers first upload the newest commits. Otherwise their cached listings are used, because
-        listing a target may take a minute.
+        listing a target may take a minute. `damaged_points` has the IDs of the stack's damaged recovery points.
         """
-        survey = ArchiveInventory(namespace)
+        survey = ArchiveInventory(namespace, damaged_points)
 
         async def read(schedule: str) -> None:
             try:
-                source, spans = await self._read(volume, schedule, archivers.get(schedule), line, is_fresh)
+                source, spans = await self._read(
+                    volume, schedule, archivers.get(schedule), line, is_fresh, damaged_points
+                )
             except StoreError as error:
                 survey.failures[schedule] = str(error)
             else:
@@ -129,7 +143,13 @@ class ArchiveInspector:
         return survey
 
     async def _read(
-        self, volume: str, schedule: str, archiver: Archiver | None, line: str | None, is_fresh: bool
+        self,
+        volume: str,
+        schedule: str,
+        archiver: Archiver | None,
+        line: str | None,
+        is_fresh: bool,
+        damaged_points: Collection[str],
     ) -> tuple[ScheduleArchive, list[RestorableSpan]]:
         if archiver is not None and is_fresh:
             with trio.move_on_after(_FLUSH_TIMEOUT_S):
@@ -145,7 +165,7 @@ class ArchiveInspector:
         for history in source.catalog.histories:
             facts = None if history in locked else await self._read_newest_base_facts(source, history, deadline_s)
             is_present = (history.owner, history.line) == (archive.owner, line)
-            found = await trio.to_thread.run_sync(_list_spans, source, history)
+            found = await trio.to_thread.run_sync(_list_spans, source, history, damaged_points)
             if found and archiver is not None and history == present and archiver.status.until_s:
                 found[-1] = replace(found[-1], last_s=max(found[-1].last_s, math.floor(archiver.status.until_s)))
             spans += [replace(each, facts=facts, is_present=is_present, is_locked=history in locked) for each in found]
@@ -172,7 +192,7 @@ class ArchiveInspector:
         return None
 
 
-def _list_spans(source: ScheduleArchive, history: History) -> list[RestorableSpan]:
+def _list_spans(source: ScheduleArchive, history: History, damaged_points: Collection[str]) -> list[RestorableSpan]:
     catalog = source.catalog
     return [
         RestorableSpan(
@@ -182,7 +202,16 @@ def _list_spans(source: ScheduleArchive, history: History) -> list[RestorableSpa
             last_s=chain.seconds[1],
             first_forks=tuple(catalog.list_forks(history, chain.base.timeline)),
             last_forks=tuple(catalog.list_forks(history, chain.end[0])),
+            intact_from_s=_find_first_intact_s(catalog, chain, damaged_points),
         )
         for chain in catalog.list_chains(history)
         if chain.until_ms
     ]
+
+
+def _find_first_intact_s(catalog: Catalog, chain: RestoreChain, damaged_points: Collection[str]) -> int | None:
+    """Return the first second of `chain` that an undamaged base backup can restore, or None."""
+    if chain.backup not in damaged_points:
+        return chain.seconds[0]
+    others = (each for each in catalog.iterate_chains_to(chain.base.history, None) if each.end == chain.end)
+    return min((each.seconds[0] for each in others if each.backup not in damaged_points), default=None)

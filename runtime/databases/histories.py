@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from runtime.databases.catalog import BaseFacts, History
 from runtime.databases.positions import Timeline
@@ -30,6 +31,8 @@ class RestorableSpan(Struct, frozen=True, kw_only=True):
         is_locked: whether the schedule's passphrase fails to decrypt the chain.
         first_forks, last_forks: the PostgreSQL timelines that lead to the start and to the end of the chain.
         facts: the metadata of the history's newest base backup; None if it cannot be read.
+        intact_from_s: the first time that needs no recovery point that is recorded as damaged; None if all times do.
+            A restore still tries those points, because the damage may be in another volume.
     """
 
     schedule: str
@@ -41,6 +44,11 @@ class RestorableSpan(Struct, frozen=True, kw_only=True):
     first_forks: tuple[Timeline, ...] = ()
     last_forks: tuple[Timeline, ...] = ()
     facts: BaseFacts | None = None
+    intact_from_s: int | None = 0
+
+    def trim_damaged(self) -> RestorableSpan | None:
+        """Return the part of the span that intact recovery points can restore, or None if there is none."""
+        return None if self.intact_from_s is None else replace(self, first_s=max(self.first_s, self.intact_from_s))
 
 
 class HistoryChoice(Struct, frozen=True):

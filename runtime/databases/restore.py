@@ -22,6 +22,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import format_for_command, short
 from consensus.model.quantity import format_size
+from consensus.queries.backups.backup_checks import list_damaged_points
+from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
 from consensus.queries.volumes.databases import apply_server_image, list_readable_archives, read_server_image
 from consensus.store.state import State
@@ -113,6 +115,7 @@ class Restorer:
             namespace=volume.namespace,
             line=None if live is None else live.line,
             is_fresh=is_fresh,
+            damaged_points=list_damaged_points(get_stack_backup(state, volume.namespace)),
         )
 
     def _choose_history(self, app: str, spans: Sequence[RestorableSpan]) -> HistoryChoice | None:
@@ -138,8 +141,9 @@ class Restorer:
         choice = await self._choose_latest_history(app, survey)
         chosen = [each for each in survey.spans if choice and not choice.doubt and each.history.id == choice.history]
         latest = max(chosen, key=lambda each: each.last_s, default=None)
-        ranges = [_make_range(each, is_latest=each is latest) for each in survey.spans if not each.is_locked]
-        return Ranges(ranges, {**survey.explain_undecryptable(survey.spans), **survey.failures})
+        latest = None if latest is None else latest.trim_damaged()
+        ranges = [_make_range(each, is_latest=each == latest) for each in survey.list_usable_spans()]
+        return Ranges(ranges, survey.explain_unusable())
 
     async def restore(self, request: RestoreRequest) -> Restored:
         """Handle the RESTORE peer call: restore the database into a new volume copy.
@@ -175,6 +179,9 @@ class Restorer:
                 continue
             used = f"{chain.backup} of schedule {short(source.schedule)} was used instead"
             warnings += [f"{problem}; {used}" for problem in problems]
+            if request.dry_run and chain.backup in survey.damaged_points:
+                # A dry run does not read the base backup, so it cannot tell whether the damage is in this volume.
+                warnings.append(f"the restore may fail, because recovery point {chain.backup} is damaged")
             if request.at_s is None:
                 gaps = await trio.to_thread.run_sync(source.catalog.list_gaps, chain.base.history)
                 later = (each for each in gaps if each.after_ms >= chain.until_ms)
@@ -339,14 +346,14 @@ def _format_restore_command(request: RestoreRequest, survey: ArchiveInventory, t
 
 
 def _list_unreadable_archives(survey: ArchiveInventory) -> list[str]:
-    return format_schedule_problems({**survey.explain_undecryptable(survey.spans), **survey.failures})
+    return format_schedule_problems(survey.explain_unusable())
 
 
 def _make_not_restorable_error(survey: ArchiveInventory, problem: str) -> BackupMissing | BackupStoreFailed:
     """Build the error for a failed lookup, listing the available time ranges and the unreadable archives."""
     if survey.failures and not survey.sources:
         return BackupStoreFailed("; ".join(format_schedule_problems(survey.failures)))
-    readable = [each for each in survey.spans if not each.is_locked][-_MAX_LISTED:]
+    readable = survey.list_usable_spans()[-_MAX_LISTED:]
     known = ", ".join(f"{describe_time_range(each)} of history {each.history.id}" for each in readable)
     parts = (
         problem,

@@ -79,7 +79,7 @@ class TimeRange(Struct, frozen=True, kw_only=True):
 class Ranges(Struct, frozen=True):
     """The restorable time ranges of a database, oldest first.
 
-    `problems` maps a backup schedule's key to the reason why its target, or part of it, cannot be read.
+    `problems` maps a backup schedule's key to the reason why its target, or part of it, cannot be used.
     """
 
     ranges: list[TimeRange]

@@ -24,6 +24,12 @@ def get_point_status(row: StackBackup, point: str) -> tuple[CheckStatus, str]:
     return "passed" if point in report.points and not row.check.error else "unchecked", ""
 
 
+def list_damaged_points(row: StackBackup) -> set[str]:
+    """Return the IDs of the recovery points whose status is `damaged`."""
+    known = [*row.check.report.damaged, *([] if row.lost is None else [row.lost.result.point])]
+    return {point for point in known if get_point_status(row, point)[0] == "damaged"}
+
+
 def get_stack_status(row: StackBackup) -> CheckStatus:
     """Return the overall check status of a stack's backups.
 

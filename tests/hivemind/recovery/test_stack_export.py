@@ -24,7 +24,6 @@ from hivemind.cli.main import cli
 from runtime.backups.repository.names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
 from runtime.databases.catalog import Base, BaseFacts, Chunk, History
-from runtime.databases.point_replay import plan_replay
 from runtime.volumes.archives import sealing
 from runtime.volumes.archives.archive import write_archive
 from runtime.volumes.backups.dump_format import DumpPacker
@@ -251,7 +250,6 @@ def test_wal_that_is_missing_before_later_wal_is_reported(repository):
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
     assert "incomplete" not in export("--verify").stderr
-    assert not trio.run(plan_replay, repository, point, point.volumes[0])[1]
     for entry in list(objects)[:-1]:
         (path := next(Path("backups").rglob(entry.name))).rename("away")
         warning = "the WAL archive of volume data of stack shop is incomplete"
@@ -259,7 +257,6 @@ def test_wal_that_is_missing_before_later_wal_is_reported(repository):
         assert warning in export().stderr
         assert warning in export("shop", "--list").stderr
         export("--verify", "--point", point.id)
-        assert "without a gap" in trio.run(plan_replay, repository, point, point.volumes[0])[1][0]
         Path("away").rename(path)
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from consensus import clock, commands
 from consensus.model.backup import BackupSpec, DirectoryTarget
+from consensus.model.backup_policy import BackupCheck, CheckReport, StackBackup
 from consensus.model.database import DataFacts
 from runtime.databases.archive import WalArchive
 from runtime.databases.catalog import Base, BaseFacts, Chunk
@@ -195,3 +196,21 @@ async def test_latest_warns_of_commits_after_missing_wal(tmp_path):
     assert "WAL is missing after 2023-11-14T22:15:00" in warning
     assert "until 2023-11-14T22:18:20" in warning
     assert not (await site.restore(START_S + 50)).warnings
+
+
+async def test_the_ranges_omit_times_that_need_a_damaged_point(tmp_path):
+    site = await Site().start(tmp_path, "nightly")
+    await site.write("nightly", bases=(0, 1, 2))
+    points = [next(tmp_path.glob(f"nightly/*-{n + 1}.*.tar.zst")).name for n in range(3)]
+    state = site.world.fsm.state
+    for flags in itertools.product((False, True), repeat=3):
+        report = CheckReport(damaged=dict.fromkeys(itertools.compress(points, flags), "a pack is missing"))
+        rows = {"default": StackBackup(stack="default", last_check=BackupCheck(report=report))}
+        damaged = msgspec.structs.replace(state, stack_backups=rows)
+        site.world = SimpleNamespace(fsm=SimpleNamespace(state=damaged))
+        found = await site.restorer.list_ranges("db")
+        expected = [] if all(flags) else [(START_S + 100 * flags.index(False), START_S + 300, True)]
+        assert [(each.first_s, each.last_s, each.is_latest) for each in found.ranges] == expected
+        assert bool(found.problems) == bool((await site.restore(START_S + 50, dry_run=True)).warnings) == flags[0]
+    # The damage may be in another volume.
+    assert (await site.restore(START_S + 50)).backup == points[0]
