@@ -42,8 +42,8 @@ from consensus.queries.backups.stack_backups import (
 from runtime.backups.capture.services import PROBE
 from runtime.backups.repository.errors import NoRepository, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
+from runtime.backups.repository.names import CLUSTERS
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.sealed_store import CLUSTERS
 from runtime.volumes.backups.location import open_location
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_store import S3Store

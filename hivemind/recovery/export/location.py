@@ -7,10 +7,9 @@ from contextlib import contextmanager, suppress
 
 from api.formats.text_files import decode_file
 from hivemind.recovery.export.point import ExportError
-from runtime.backups.repository.errors import NoRepository, WrongPassphrase
+from runtime.backups.repository.errors import KeyFileMissing, NoRepository, WrongPassphrase
 from runtime.backups.repository.key_file import read_key_file
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.sealed_store import CLUSTERS
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.encrypted_chunks import read_stored
 from runtime.volumes.backups.location import Location
@@ -32,9 +31,9 @@ class Passphrase:
         """Unlock and return the backup repository at a location, or None if there is none. Raises StoreError."""
         try:
             await read_key_file(location)
+        except KeyFileMissing:
+            raise
         except NoRepository:
-            if await location.open(CLUSTERS).list_folders():
-                raise
             return None
         if self._text is None:
             raise WrongPassphrase(f"the backup repository at {location} is encrypted; --passphrase-file is required")

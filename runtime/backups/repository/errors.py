@@ -16,6 +16,10 @@ class NoRepository(StoreError):
     """The location has no repository, or a different one."""
 
 
+class KeyFileMissing(NoRepository):
+    """The location has the folders of a repository, but not its key file."""
+
+
 class RepositoryExists(StoreError):
     """The location already has a repository."""
 

@@ -13,7 +13,8 @@ from msgspec import Meta, Struct
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, WrongPassphrase
+from runtime.backups.repository.errors import KeyFileMissing, NoRepository, RepositoryDamaged, WrongPassphrase
+from runtime.backups.repository.names import CLUSTERS
 from runtime.volumes.archives import sealing
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
@@ -22,6 +23,7 @@ KEY_FILE = "hivemind-repository.json"
 FORMAT = 1
 KEY_BYTES = 32
 _MAX_BYTES = 64 << 10
+_REMEDY = "In a cluster that uses this repository, `hivemind backup passphrase` rewrites it"
 
 
 class _FormatHeader(Struct, frozen=True):
@@ -99,6 +101,10 @@ async def read_key_file(location: Location) -> KeyFile:
     try:
         data = await read_first_bytes(location.open(), KEY_FILE, _MAX_BYTES)
     except ObjectMissing:
+        if await location.open(CLUSTERS).list_folders():
+            raise KeyFileMissing(
+                f"{location} has backups, but {KEY_FILE} is missing. {_REMEDY}; otherwise, put it back from a copy"
+            ) from None
         raise NoRepository(f"there is no backup repository at {location}: {KEY_FILE} is missing") from None
     except ObjectUnreadable as error:
         raise ObjectUnreadable(f"{location}/{KEY_FILE} cannot be read: {error}") from error
@@ -114,7 +120,4 @@ async def read_key_file(location: Location) -> KeyFile:
 
 
 def _make_damaged_key_error(location: Location, reason: object) -> RepositoryDamaged:
-    return RepositoryDamaged(
-        f"{location}/{KEY_FILE} is damaged: {reason}. In a cluster that uses this repository,"
-        " `hivemind backup passphrase` rewrites it"
-    )
+    return RepositoryDamaged(f"{location}/{KEY_FILE} is damaged: {reason}. {_REMEDY}")

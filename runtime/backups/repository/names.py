@@ -12,6 +12,8 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import StoreError
 
+CLUSTERS = "clusters"
+"""The top-level folder, which has one folder for each cluster that has written to the repository."""
 IMAGES, LAYERS = "images", "layers"
 """The folders of image blobs; see `image_blobs`."""
 POINTS = "points"

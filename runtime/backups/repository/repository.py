@@ -37,6 +37,7 @@ from consensus.model.recovery_point import (
 )
 from runtime.backups.repository import key_file
 from runtime.backups.repository.errors import (
+    KeyFileMissing,
     NoRepository,
     ObjectCorrupt,
     ObjectLost,
@@ -60,6 +61,7 @@ from runtime.backups.repository.integrity_check import StackIntegrityCheck
 from runtime.backups.repository.inventory import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.backups.repository.last_check import LastCheck, is_due, is_small
 from runtime.backups.repository.manifests import Manifests, PointListing, make_manifest_name
+from runtime.backups.repository.names import CLUSTERS
 from runtime.backups.repository.restic import reading
 from runtime.backups.repository.restic.backup import SnapshotBackup
 from runtime.backups.repository.restic.blobs import Blobs, open_blobs
@@ -67,7 +69,7 @@ from runtime.backups.repository.restic.index import run_blocking
 from runtime.backups.repository.restic.labels import PROJECT_TAG
 from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
-from runtime.backups.repository.sealed_store import CLUSTERS, MAX_OBJECT_BYTES, SealedStore
+from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES, SealedStore
 from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
@@ -131,14 +133,11 @@ class Repository:
     async def _refuse_existing(self) -> None:
         try:
             await key_file.read_key_file(self.location)
+        except KeyFileMissing as error:
+            raise RepositoryDamaged(f"{error}, or choose another location") from None
         except NoRepository:
-            if await self.list_incarnations():
-                raise RepositoryDamaged(
-                    f"{self.location} has the folder {CLUSTERS!r} of a backup repository, but no {key_file.KEY_FILE}:"
-                    " put that file back, or choose another location"
-                ) from None
-        else:
-            raise RepositoryExists(f"{self.location} already has a backup repository")
+            return
+        raise RepositoryExists(f"{self.location} already has a backup repository")
 
     @classmethod
     async def unlock(cls, location: Location, passphrase: str, incarnation: str = "") -> Self:

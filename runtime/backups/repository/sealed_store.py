@@ -21,7 +21,6 @@ from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, Store
 from runtime.volumes.results import StoredBackup
 from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
 
-CLUSTERS = "clusters"
 MAX_OBJECT_BYTES = 256 << 20
 """The default size limit for an object that is read into memory."""
 _NAME = re.compile(OBJECT_NAME)

@@ -15,9 +15,10 @@ from msgspec import Struct
 
 from runtime.backups.repository import key_file
 from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.names import CLUSTERS
 from runtime.backups.repository.restic.crypto import Passkey, derive_passkey
 from runtime.backups.repository.restic.store import ResticStore, run_each_concurrently
-from runtime.backups.repository.sealed_store import CLUSTERS, SealedStore, check_name
+from runtime.backups.repository.sealed_store import SealedStore, check_name
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import StoreError
 

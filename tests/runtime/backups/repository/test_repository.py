@@ -93,9 +93,9 @@ async def test_the_key_file_is_replaced_only_with_the_same_key(repository, root,
         await Repository.unlock(location, PASSPHRASE)
     for damage in (lambda: path.write_text(path.read_text().replace('"key": "', '"key": "AAAA')), path.unlink):
         damage()
-        with pytest.raises(StoreError, match=KEY_FILE):
+        with pytest.raises(StoreError, match=f"{KEY_FILE}.*`hivemind backup passphrase`"):
             await back_up(repository, "shop", {"data": root})
-        with pytest.raises(RepositoryDamaged):
+        with pytest.raises(RepositoryDamaged, match="`hivemind backup passphrase`"):
             await Repository.create(location, "other", "second")
         await repository.change_passphrase("caf\u00e9")
         assert (await Repository.unlock(location, "cafe\u0301")).key == repository.key
