@@ -39,7 +39,7 @@ _TRANSLATED_FIELDS = (
     "name", "namespace", "image", "image_digest", "entrypoint", "command", "args", "env", "env_fields", "resources",
     "volumes", "binds", "scratch", "anonymous_volumes", "secrets", "configs", "group_add", "fs_group", "shm_size",
     "memswap_limit", "health_check", "stop_grace_period", "restart", "depends_on", "ports", "routes", "service",
-    "aliases", "networks", "internal", "init_containers", "sidecars", "replicas",
+    "aliases", "networks", "internal", "init_containers", "sidecars", "replicas", "data_directories",
 )  # fmt: skip
 _CLUSTER_ONLY_FIELDS = (
     "labels", "image_architectures", "resolve_image", "pull_policy", "node_affinity", "tolerations", "spread",
@@ -203,6 +203,11 @@ class ComposeProject:
                 "stop_grace_period": _format_duration(spec.stop_grace_period_s),
             }
         )
+        for each in container.data_directories:
+            lost += [f"the empty {each.mount_path.rstrip('/')}/{path}" for path in each.empty]
+            self.notes.append(
+                f"{name}: {each.mount_path} is mounted file by file, so any files that the image has there are visible."
+            )
         if lost:
             self.notes.append(f"{name}: not exported: {', '.join(lost)}.")
         access = [key for key in _HOST_ACCESS if key in given] + ["its network"] * (spec.network_mode == "host")

@@ -114,7 +114,10 @@ class StackPoint(ExportablePoint):
         with translate_read_errors(self._point.id):
             for digest in sorted(self._point.image_blobs):
                 await self._images.copy(digest, lambda _: None)
-            await self._repository.check_for_restic(self._point)
+            try:
+                await self._repository.check_for_restic(self._point)
+            except RepositoryDamaged as error:
+                raise ExportError(f"restic cannot restore {self._point.id}: {error}") from error
             if self._point.project is not None:
                 project = replace(self._point, volumes=())
                 await self._repository.verify_objects(project, await self._repository.list_objects(project))

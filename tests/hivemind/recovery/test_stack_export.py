@@ -50,6 +50,7 @@ WEB = {
     "depends_on": [{"app": "db"}],
     "init_containers": [{"name": "prepare", "image": "tools"}],
     "sidecars": [{"name": "log", "image": "tools"}],
+    "data_directories": [{"mount_path": "/app"}],
     "post_start": {"command": "true"},
 }
 DB = {"name": "db", "image": "db", "networks": ["back"], "internal": True, "health_check": {"command": "ready"}}
@@ -102,6 +103,7 @@ def test_a_project(repository):
     assert project["services"]["report"]["profiles"]
     for note in ("127.0.0.1:8081", "not exported: post_start.", "/srv/media", "@daily", "one replica", "cache"):
         assert note in said
+    assert "web: /app is mounted file by file" in said
     listed = export("--list").stdout.split()
     assert sorted(listed) == sorted(str(each.relative_to("out")) for each in Path("out").rglob("*") if each.is_file())
     for path in listed:
@@ -258,6 +260,13 @@ def test_wal_that_is_missing_before_later_wal_is_reported(repository):
         assert warning in export("shop", "--list").stderr
         export("--verify", "--point", point.id)
         Path("away").rename(path)
+
+
+def test_damage_that_affects_only_restic_is_described_as_such(repository):
+    point = store(repository, 1)
+    for path in Path("backups").glob("*/*/restic/shop/snapshots/*"):
+        path.unlink()
+    assert f"restic cannot restore {point.id}: Hivemind can read all files" in export("--verify", status=1).stderr
 
 
 def test_a_file_is_extracted_on_windows(repository, monkeypatch):

@@ -225,7 +225,7 @@ async def check_restic_compatibility(blobs: Blobs, snapshots: Mapping[str, Store
 
     await run_each_concurrently(check_header, (await run_blocking(blobs.index.survey)).weights)
     if blobs.damaged:
-        raise RepositoryDamaged(f"all files can be read, but {_describe_damage_causes(blobs)}")
+        raise RepositoryDamaged(f"Hivemind can read all files, but {_describe_damage_causes(blobs)}")
 
 
 async def list_packs(blobs: Blobs, snapshots: Iterable[StoredData]) -> dict[str, int]:

@@ -220,7 +220,9 @@ class ResticStore:
             with suppress(ObjectMissing):
                 if compute_id(await self.read(folder, name)) == checksum:
                     continue
-            raise RepositoryDamaged(f"all files can be read, but {self.describe(folder, name)} is missing or damaged")
+            raise RepositoryDamaged(
+                f"Hivemind can read all files, but {self.describe(folder, name)} is missing or damaged"
+            )
 
     async def replace_keys(self, passkey: Passkey) -> None:
         await self.initialize(passkey)
