@@ -2,7 +2,7 @@
 
 This runs on the leader. Every backup already checks its stack's recovery points. A check reads the stack's whole index,
 so between backups the leader only lists the manifests periodically. It checks a stack again if that listing differs
-from the recorded result, a restore test has failed, a problem is unresolved, or the result is too old.
+from the recorded result, a restore or its test has failed, a problem is unresolved, or the result is too old.
 """
 
 from __future__ import annotations
@@ -19,11 +19,20 @@ from consensus.commands import RecordBackupCheck, RecordPointPresence
 from consensus.log.features import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, StackBackup
 from consensus.model.recovery_point import RepositoryAccess
+from consensus.model.restore import RestoreStatus
+from consensus.queries.backups.restores import list_restores
 from consensus.queries.backups.stack_backups import apply_existence_check, find_expected_backup, get_stack_backup
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.backups.checks import REQUEST_WAIT_S, CheckProgress, add_last_good_point, list_manifests, summarize_check
+from runtime.backups.checks import (
+    REQUEST_WAIT_S,
+    CheckProgress,
+    add_last_good_point,
+    find_damaged_data,
+    list_manifests,
+    summarize_check,
+)
 from runtime.backups.repository.repository import Repository
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.backups.retries import StoreUnavailable, fail_fast
@@ -125,20 +134,38 @@ class BackupChecker:
         repository, stack, began_s, good = self._open(), row.stack, trio.current_time(), find_expected_backup(row)
         own = {point for point, incarnation in listed.items() if incarnation == repository.incarnation}
         has_vanished = row.last_good is not None and row.last_good.point not in listed
-        if not (is_requested or has_vanished or self._is_due(row, own)):
+        failed = {point: at_s for point, at_s in self._map_failed_restores(stack).items() if point in listed}
+        newly_failed = {point for point, at_s in failed.items() if at_s > (row.check.checked_at_s or 0.0)}
+        if not (is_requested or has_vanished or newly_failed or self._is_due(row, own)):
             return ""
         try:
-            is_doubtful = is_requested or _has_test_failed_since_check(row)
+            is_doubtful = is_requested or bool(newly_failed) or _has_test_failed_since_check(row)
             findings = await repository.survey(stack, before_s=clock.now_s(), is_doubtful=is_doubtful)
             # Ignore the data of failed backups: the repository learns of an interrupted backup only from the next one.
             orphans = {point: names for point, names in findings.orphans.items() if point not in row.failed_points}
             report = summarize_check(replace(findings, orphans=orphans))
             if good is not None and good.point not in report.points:
                 report = await add_last_good_point(repository, stack, report, good.point, listed.get(good.point))
+            # A restore cannot mark damage in the read-only folder of an earlier cluster, so it must be found again.
+            for point in sorted(failed.keys() - own - report.damaged.keys()):
+                damage = row.check.report.damaged.get(point, "")
+                if point in newly_failed or (damage and is_requested):
+                    damage = await find_damaged_data(repository, stack, point, listed[point])
+                if damage:
+                    points = tuple(sorted({*report.points, point}))
+                    report = replace(report, points=points, damaged=report.damaged | {point: damage})
         except StoreError as error:
             return await self._record_failure(access, row, error, is_lost=has_vanished)
         self._paused_until_s[stack] = began_s + _PAUSE_FACTOR * (trio.current_time() - began_s)
         return await self._record(access, row, report)
+
+    def _map_failed_restores(self, stack: str) -> dict[str, float]:
+        """Return when a restore of the stack last failed to fetch each recovery point, if checks can be recorded."""
+        state, found = self._fsm.state, dict[str, float]()
+        for each in list_restores(state, stack) if state.feature_level >= RECORDED_CHECKS else ():
+            if each.status is RestoreStatus.FAILED and each.source.point and not each.is_fetched:
+                found[each.source.point] = max(each.finished_at_s or 0.0, found.get(each.source.point, 0.0))
+        return found
 
     def _is_due(self, row: StackBackup, own: Collection[str]) -> bool:
         if trio.current_time() < self._paused_until_s.get(row.stack, -math.inf):

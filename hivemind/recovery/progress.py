@@ -26,12 +26,14 @@ class StackProgress(Struct, frozen=True):
     """The restore progress of one stack.
 
     `is_busy` is True while the cluster is still fetching or starting the stack. That work has its own timeouts.
+    `has_failed` is True if the stack stays stopped until a user acts.
     """
 
     name: str
     message: str
     is_busy: bool = False
     is_running: bool = False
+    has_failed: bool = False
 
 
 class Progress(Struct, frozen=True):
@@ -58,7 +60,7 @@ def _measure_stack_progress(state: State, name: str, apps: list[App], is_loading
     if row is not None and not row.status.is_final:
         return StackProgress(name, ": ".join(filter(None, (row.status, row.message))), is_busy=True)
     if row is not None and row.lacks_data:
-        return StackProgress(name, f"not restored: {row.message}; {explain_restoring(state, name)}")
+        return StackProgress(name, f"not restored: {row.message}; {explain_restoring(state, name)}", has_failed=True)
     if problems := [
         f"{short(app.name)}: {problem}" for app in apps if (problem := _explain_app_not_running(state, app))
     ]:

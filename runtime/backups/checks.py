@@ -1,6 +1,6 @@
-"""Checks the integrity of a stack's backups without downloading file data, and summarizes the result.
+"""Checks the integrity of a stack's backups, and summarizes the result.
 
-The summary is stored in the cluster's state.
+The summary is stored in the cluster's state. Only `find_damaged_data` downloads file data.
 """
 
 from __future__ import annotations
@@ -85,3 +85,14 @@ async def add_last_good_point(
         except RepositoryDamaged as error:
             damaged[point] = str(error)[:_MAX_REASON_CHARACTERS]
     return replace(report, points=tuple(sorted((*report.points, point))), damaged=damaged)
+
+
+async def find_damaged_data(repository: Repository, stack: str, point: str, incarnation: str) -> str:
+    """Download a recovery point's data, and describe the first damage, or return "". Raises StoreError."""
+    manifests = Manifests(repository.open_folder(POINTS, incarnation=incarnation), incarnation)
+    try:
+        manifest = await manifests.read(f"{stack}.{point}")
+        await repository.verify_objects(manifest, await repository.list_objects(manifest))
+    except RepositoryDamaged as error:
+        return str(error)[:_MAX_REASON_CHARACTERS]
+    return ""

@@ -16,7 +16,7 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged
 from runtime.databases.archive_inventory import ScheduleArchive, format_utc_second
-from runtime.databases.catalog import Catalog, Chunk, RestoreChain, WalGap
+from runtime.databases.catalog import Base, Catalog, Chunk, Entry, RestoreChain, WalGap
 from runtime.databases.histories import TIME_TOLERANCE_S
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.restore import AttemptFailed, fetch_wal, recover
@@ -38,15 +38,22 @@ class WalReplayPlan:
 
 
 async def plan_replay(
-    repository: Repository, point: RecoveryPoint, entry: VolumeEntry
+    repository: Repository, point: RecoveryPoint, entry: VolumeEntry, *, salvages: bool = False
 ) -> tuple[WalReplayPlan | None, list[str]]:
     """Plan the WAL replay for one volume of a recovery point, and return the plan with any warnings.
 
-    The plan is None if the archive has nothing newer than the recovery point.
+    The plan is None if the archive has nothing newer than the recovery point. With `salvages`, the WAL is read first,
+    and the plan ends before any damaged object.
     """
     archive = RepositoryArchive(repository, point.name, entry.name, [point.incarnation])
     source = ScheduleArchive(POLICY_ARCHIVE, archive, await archive.read_catalog())
     chain, newest_s = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
+    damage, intact = list[str](), set[Entry]()
+    while salvages and chain is not None and (found := await _find_damage(archive, chain, intact)):
+        source.catalog.discard(found[0])
+        source.catalog.damaged.add(found[0])
+        damage.append(f"volume {entry.name}: {found[1]}")
+        chain, _ = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
     until_s = max(point.at_s, 0.0 if chain is None else chain.until_ms / 1000)
     gap = (
         f"volume {entry.name}: the archive has commits up to {format_utc_second(newest_s)}, but only those up to"
@@ -56,11 +63,28 @@ async def plan_replay(
     # The tolerance is for other histories. In the volume's own, even a short gap loses commits.
     gaps = await trio.to_thread.run_sync(_list_gaps, source.catalog, entry.line)
     is_cut = any(each.is_final and each.until_ms / 1000 > until_s for each in gaps)
-    return replay, [gap] if is_cut or newest_s > until_s + TIME_TOLERANCE_S else []
+    return replay, damage + ([gap] if is_cut or newest_s > until_s + TIME_TOLERANCE_S else [])
 
 
-async def run_replay(workbench: Workbench, replay: WalReplayPlan, spec: AppSpec, engine_name: str) -> None:
-    """Replay the WAL on the volume copy `engine_name`, which must contain the files of the base backup."""
+async def _find_damage(archive: RepositoryArchive, chain: RestoreChain, intact: set[Entry]) -> tuple[Entry, str] | None:
+    """Return the first damaged object of `chain` with its error, or None. `intact` collects the objects read so far."""
+    entries: list[Entry] = [chain.base, *chain.cut(math.inf)]
+    for entry in (each for each in entries if each not in intact):
+        try:
+            await (archive.read_facts(entry) if isinstance(entry, Base) else archive.read(entry))
+        except ObjectDamaged as error:
+            return entry, str(error)
+        intact.add(entry)
+    return None
+
+
+async def run_replay(
+    workbench: Workbench, replay: WalReplayPlan, spec: AppSpec, engine_name: str, command: str
+) -> None:
+    """Replay the WAL on the volume copy `engine_name`, which must contain the files of the base backup.
+
+    `command` is the command line that repeats this restore, for the advice in errors.
+    """
     source, chain = replay.source, replay.chain
     try:
         facts = await source.archive.read_facts(chain.base)
@@ -68,8 +92,12 @@ async def run_replay(workbench: Workbench, replay: WalReplayPlan, spec: AppSpec,
             timeline = await fetch_wal(source, chain.cut(math.inf), facts.segment_bytes, work / "wal")
             await recover(workbench, spec, engine_name, work, chain, facts, timeline)
     except (AttemptFailed, ObjectDamaged) as error:
-        command = f"hivemind backup restore {replay.point.name} --point {replay.point.id}"
-        problem = f"the archived commits cannot be replayed: {error}; `{command}` restores the stack without them"
+        problem = (
+            f"the archived commits cannot be replayed: {error}; `{command} --point {replay.point.id}` restores the"
+            " stack without them"
+        )
+        if isinstance(error, ObjectDamaged) or error.is_damage:
+            problem += ", and repeating the restore with `--salvage` replays those before the damage"
         is_unreachable = isinstance(error, AttemptFailed) and error.chunk is not None and not error.is_damage
         raise (StoreError if is_unreachable else DatabaseFailed)(problem) from error
 

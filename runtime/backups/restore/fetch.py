@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from itertools import dropwhile
 from pathlib import Path
 from typing import IO, cast
 
@@ -21,8 +22,10 @@ from consensus.model.quantity import format_size
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.task import TaskState
+from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.dumps import list_replicas
 from consensus.queries.backups.restores import find_volume, find_volume_key, has_data
+from consensus.queries.backups.stack_backups import get_stack_backup
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy
 from runtime.backups.opening import Repositories
@@ -38,6 +41,7 @@ from runtime.volumes.archives.archive import contents
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.dump_restores import inspect_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
+from runtime.volumes.backups.store import StoreError
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.mounting.provider import VolumeProvider
@@ -101,8 +105,28 @@ class Fetcher:
                         await self._data.copy_files(origin, copy)
                     elif volume.source in ("archive", "dump"):
                         await self._download(row, volume, copy, tally)
+        except RepositoryDamaged as error:
+            if row.kind not in ("restore", "cluster"):
+                raise
+            raise RepositoryDamaged(f"{error}{await self._suggest_older_point(row)}") from error
         finally:
             self._promised_bytes.pop(tally, None)
+
+    async def _suggest_older_point(self, row: Restore) -> str:
+        """Return advice that names the next older recovery point that is not known to be damaged, or ""."""
+        source, state = row.source, self._provider.state()
+        try:
+            listing = await self._repositories.open(source.access).list_points(source.stack, source.incarnation)
+        except StoreError as error:
+            return f"; older recovery points cannot be listed: {error}"
+        damaged = list_damaged_points(get_stack_backup(state, source.stack))
+        for point in dropwhile(lambda each: each.id != source.point, listing.points):
+            if point.complete and point.id != source.point and point.id not in damaged:
+                option = f"--point {point.id}"
+                if source.access is None and source.stack == row.stack:
+                    option = f"hivemind backup restore {row.stack} {option}"
+                return f"; `{option}` restores an older recovery point instead"
+        return ""
 
     async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: FetchProgress) -> None:
         repository, point, entry = await self._find_backup_entry(row, volume)
@@ -111,7 +135,7 @@ class Fetcher:
             return
         replay, server = None, self._find_database(row, volume) if volume.replays_wal else None
         if server is not None:
-            replay, tally.warnings = await plan_replay(repository, point, entry)
+            replay, tally.warnings = await plan_replay(repository, point, entry, salvages=row.source.salvages)
         if replay is not None and server is not None:
             # Pull the image first, because the download would be useless without it.
             await self._workbench.ensure_image(server)
@@ -136,7 +160,8 @@ class Fetcher:
             else:
                 await trio.to_thread.run_sync(write_base, Path(copy.path), base)
         if replay is not None and server is not None:
-            await run_replay(self._workbench, replay, server, copy.name)
+            command = f"hivemind backup restore {row.source.stack}{' --salvage' * row.source.salvages}"
+            await run_replay(self._workbench, replay, server, copy.name, command)
             tally.until_s = replay.chain.until_ms / 1000
 
     def _reserve_disk_space(self, copy: VolumeState, size_bytes: int, tally: FetchProgress) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged
-from runtime.databases.catalog import Base, Chunk
+from runtime.databases.catalog import Base, BaseFacts, Chunk
+from runtime.databases.point_replay import plan_replay
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.volumes.archives import sealing
 from tests.support.damage import BAD_SECTOR, emulate_bad_sectors
@@ -49,3 +51,37 @@ async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path
         file.write_bytes(damaged)
         with pytest.raises(ObjectDamaged):
             await later.read(chunk)
+
+
+@pytest.mark.slow
+async def test_a_replay_reports_any_gap_and_salvages_the_wal_before_damage(tmp_path, monkeypatch):
+    monkeypatch.setattr(sealing, "MEMORY_BYTES", 1 << 16)
+    repository = await make_repository(tmp_path / "repository")
+    archive = RepositoryArchive(repository, "shop", "data", ["first"])
+    history, point_id = await archive.name_history("ab", "1"), make_point_id(100, "seed")
+    (volume := tmp_path / "volume").mkdir()
+    async with repository.begin_files("shop", point_id, None, volume="data") as files:
+        await files.upload(volume)
+        entry = VolumeEntry(name="data", consistency="snapshot", line="ab", data=await files.finish())
+    point = RecoveryPoint(id=point_id, incarnation="first", name="shop", at_s=100, number=1, volumes=(entry,))
+    point = await repository.write_point(point, b"{}")
+    facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
+    await archive.write(base := Base(history, 1, 0, 0, 100_000, point.number), msgspec.json.encode(facts))
+    chunks = [Chunk(history, 1, n, n + 1, 101_000 + 1000 * n) for n in range(3)]
+    for chunk in chunks:
+        await archive.write(chunk, b"x")
+
+    async def plan(**options):
+        replay, warnings = await plan_replay(repository, point, entry, **options)
+        return replay and replay.chain.until_ms, " ".join(warnings)
+
+    assert await plan() == await plan(salvages=True) == (103_000, "")
+    for each, until_ms in zip([base, *chunks], [None, None, 101_000, 102_000], strict=True):
+        intact = (file := next(tmp_path.rglob(each.name))).read_bytes()
+        file.write_bytes(intact[:-1])
+        reached_ms, warnings = await plan(salvages=True)
+        assert (reached_ms, each.name in warnings, "without a gap" in warnings) == (until_ms, True, True)
+        file.unlink()
+        reached_ms, warnings = await plan()
+        assert (reached_ms, "without a gap" in warnings) == (until_ms, each is not chunks[-1])
+        file.write_bytes(intact)

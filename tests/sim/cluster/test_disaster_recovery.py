@@ -1,6 +1,8 @@
 """Whole clusters are lost, and restored from a backup repository."""
 
 import json
+import os
+import random
 import re
 import time
 from datetime import UTC, datetime
@@ -290,6 +292,31 @@ def test_a_damaged_object_stops_only_what_needs_it(site):
     assert "was skipped" in output
     assert "stack blog is not restored" in output
     assert site.starts == [("shop 1", ["first", "second"])]
+
+
+def test_a_damaged_newest_point_is_recorded_and_the_advice_restores_an_older_one(site):
+    older = set(site.folder.glob("repository/*/*/restic/shop/data/*/*"))
+    site.write("second")
+    for process in site.cluster.list_running():
+        (process.volumes["/data"] / "large").write_bytes(random.Random(0).randbytes(100_000))
+    (point,) = re.findall(r"\d{8}T\d{6}Z-\w+", site.run("backup", "run"))
+    site.lose()
+    pack = max(set(site.folder.glob("repository/*/*/restic/shop/data/*/*")) - older, key=os.path.getsize)
+    pack.write_bytes((data := pack.read_bytes())[:50_000] + bytes([data[50_000] ^ 1]) + data[50_001:])
+    began_s = time.monotonic()
+    output = site.restore(status=1)
+    assert time.monotonic() - began_s < 20, "wait-restored has waited for its timeout"
+
+    def list_damaged():
+        points = json.loads(site.run("backup", "ls", "-o", "json"))
+        assert len(points) == 2
+        return [each["id"] for each in points if each["check"]["status"] == "damaged"]
+
+    for _ in range(2):
+        site.run("backup", "status", "--check")
+        assert list_damaged() == [point]
+    site.run(*re.search(r"`hivemind (backup restore shop --point \S+)`", output)[1].split(), "--yes")
+    assert site.starts == [("shop 1", ["first"])]
 
 
 @pytest.mark.soak

@@ -71,7 +71,7 @@ async def _follow(data_dir: Path, timeout_s: float) -> Progress:
                         raise click.ClickException("the node is not ready: see `journalctl -u hivemind`")
                 elif any(stack.is_busy for stack in waiting):
                     deadline_s = trio.current_time() + timeout_s
-                elif is_late or not waiting:
+                elif is_late or all(stack.has_failed for stack in waiting):
                     return progress
                 for stack in waiting:
                     if shown.get(stack.name) != stack.message:
