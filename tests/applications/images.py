@@ -22,6 +22,7 @@ from tests.support.built_once import built_once
 from tests.support.docker_registry import DockerRegistry
 from tests.support.images import find_busybox, image_archive, image_config
 from tests.support.program_images import mariadb_archive, redis_archive
+from tests.support.wheels import find_pip
 
 RELEASE_LABEL = "testbed.release"
 _HERE = Path(__file__).parent
@@ -105,7 +106,7 @@ def _build_slim_python() -> bytes:
     """The base of generated Dockerfiles, with the wheels for the project `notes` and for Flask."""
     with tempfile.TemporaryDirectory() as folder:
         wheels, python = Path(folder, "wheels"), Path(folder, "python")
-        download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
+        download = [*find_pip(Path(folder)), "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
         subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/notes/requirements.txt", "flask"], check=True)
         python.symlink_to("/usr/bin/python3")
         sources = {".": unpack_package("bookworm", "python3-venv"), "usr/local/bin/python": python, "wheels": wheels}

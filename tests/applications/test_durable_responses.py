@@ -23,23 +23,23 @@ from tests.support.waiting import WaitTimeout, wait_until
 FAULTS = int(os.environ.get("HIVEMIND_FAULTS", "20"))
 WAIT_S = 300.0
 VOLUMES = {"gitea": ("files", "database"), "wordpress": ("files", "database"), "ntfy": ("messages",)}
-pytestmark = [
-    pytest.mark.lab,
-    pytest.mark.btrfs,
-    pytest.mark.haproxy,
-    pytest.mark.soak,
-    pytest.mark.timeout(1800 + 600 * FAULTS),
-]
+pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy]
 
 
 class Faults:
-    def __init__(self, platform):
+    """Causes faults while clients use the applications.
+
+    Attributes:
+        problems: the faults that could not be caused, or from which the applications did not recover.
+        unserved: the number of requests that failed without reaching a replica.
+    """
+
+    def __init__(self, platform, applications):
         self.platform, self.cluster, self.site = platform, platform.cluster, Site(platform.cluster, ExitStack())
-        self.applications = [platform.install(kind) for kind in (Gitea, WordPress, Ntfy)]
-        self.problems, self._is_durable = [], False
+        self.applications = applications
+        self.problems, self.unserved, self._is_durable = [], 0, False
+        self._volumes = {each.name: VOLUMES[each.name] for each in applications}
         self._rng = random.Random(0)
-        self.applications[0].set_up()
-        self.applications[1].run_installer()
         for application in self.applications:
             application.visitor.timeout = 150
             application.visitor.keep_alive()
@@ -82,7 +82,7 @@ class Faults:
             self._wait_for_writes()
             role = "leader" if cluster.leader(site.door) == victim else "follower"
             # Other routes may send a request on an idle connection to the victim.
-            stacks = VOLUMES if self._is_durable else ()
+            stacks = self._volumes if self._is_durable else ()
             silenced = [name for name in stacks if self._find_web(name) == cluster.node(victim).name]
             began_s = time.monotonic()
             if is_cut:
@@ -101,8 +101,7 @@ class Faults:
             has_status(error, 503) or (name.split()[0] in silenced and at_s > struck_s and not has_status(error, 500))
             for name, at_s, _, error in failures
         )
-        if unserved:
-            self.problems.append(f"{unserved} requests failed without reaching a replica")
+        self.unserved += unserved
         return f" of a {role}: {took_s:.0f} s, {len(failures)} failed requests ({unserved} have reached no replica)"
 
     def _find_web(self, stack):
@@ -113,9 +112,9 @@ class Faults:
         with self.platform.trust_registry():
             self.site.boot(number)
 
-    def list_lost(self, counts=(0, 0, 0)):
+    def list_lost(self, counts=None):
         """`counts`: how many of each application's first writes to skip."""
-        pairs = zip(self.applications, counts, strict=True)
+        pairs = zip(self.applications, counts or [0] * len(self.applications), strict=True)
         return [f"{each.name} {key}" for each, count in pairs for key in each.list_lost(each.acknowledged[count:])]
 
     def _prepare(self, *, of_leader):
@@ -124,7 +123,7 @@ class Faults:
         leader = self.cluster.leader(self.site.door)
         victim = leader if of_leader else self._rng.choice([each for each in self.cluster.numbers if each != leader])
         node, moved = self.cluster.node(victim).name, False
-        for stack, volumes in VOLUMES.items():
+        for stack, volumes in self._volumes.items():
             if all(self._read_copies(stack, volume)["writer"] != node for volume in volumes):
                 self.site.call("POST", f"/volumes/{self._rng.choice(volumes)}/move?namespace={stack}", {"node": node})
                 moved = True
@@ -136,7 +135,7 @@ class Faults:
         return self.site.call("GET", f"/volumes/{volume}?namespace={stack}")["replication"]
 
     def _wait_for_copies(self, condition):
-        for place in ((stack, volume) for stack, volumes in VOLUMES.items() for volume in volumes):
+        for place in ((stack, volume) for stack, volumes in self._volumes.items() for volume in volumes):
             wait_until(
                 lambda place=place: condition(self._read_copies(*place)),
                 WAIT_S,
@@ -191,12 +190,27 @@ def has_status(error, status):
     return f"'{status} " in str(error) or f"error: {status}" in str(error)
 
 
+@pytest.mark.timeout(1800)
+def test_sqlite_keeps_acknowledged_writes_through_a_power_cut(tmp_path):
+    with open_platform(Hivemind, tmp_path, hosts=3) as platform:
+        faults = Faults(platform, [ntfy := platform.install(Ntfy)])
+        faults.enable_durable_responses()
+        assert faults.strike(0) == []
+        assert faults.problems == []
+        ntfy.check_data()
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1800 + 600 * FAULTS)
 def test_acknowledged_writes_are_lost_only_without_the_option(tmp_path):
     with open_platform(Hivemind, tmp_path, hosts=3) as platform:
-        faults = Faults(platform)
+        gitea, wordpress, ntfy = map(platform.install, (Gitea, WordPress, Ntfy))
+        gitea.set_up()
+        wordpress.run_installer()
+        faults = Faults(platform, [gitea, wordpress, ntfy])
         assert any(faults.strike(number) for number in range(4)), "the control has lost nothing"
         faults.enable_durable_responses()
         lost = [key for number in range(FAULTS) for key in faults.strike(number)]
         print("acknowledged:", {each.name: len(each.acknowledged) for each in faults.applications})
         assert lost == faults.list_lost() == []
-        assert faults.problems == []
+        assert (faults.problems, faults.unserved) == ([], 0)

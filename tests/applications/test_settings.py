@@ -25,7 +25,7 @@ from tests.support.cluster import clean_environment
 from tests.support.git_server import GitServer
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy, pytest.mark.soak]
+pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy]
 
 ROOT = Path(__file__).parents[2]
 PROJECT = Path(__file__).with_name("projects") / "notes"
@@ -84,17 +84,30 @@ def visit(platform, domain):
     return Visitor(domain, platform.lab.host(1).address, platform.folder / "ca.pem")
 
 
-def test_the_commands_of_the_readme_succeed_and_another_order_is_told_what_it_lacks(tmp_path, monkeypatch):
+def follow_readme(platform, git):
+    """Type the README's commands for a Flask project that needs a database, and visit the site."""
     section = (ROOT / "README.md").read_text().partition("## From a repository to a site")[2]
     commands = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1]
+    git.push("The first release", NEEDS_DATABASE)
+    for line in commands.replace("https://github.com/acme/shop", git.url).splitlines():
+        assert "which is not set" not in run(platform, *shlex.split(line, comments=True)[1:])
+    with visit(platform, "shop.example.com") as visitor:
+        wait_until(lambda: visitor.get("/").text == "0", WAIT_S, "the site", errors=(httpx2.TransportError,))
+
+
+@pytest.mark.timeout(1800)
+def test_the_commands_of_the_readme_lead_from_a_repository_to_a_site(tmp_path, monkeypatch):
+    with ExitStack() as resources:
+        platform, servers = open_tenant(resources, tmp_path, monkeypatch, ["shop"], 1)
+        follow_readme(platform, servers["shop"])
+
+
+@pytest.mark.soak
+def test_another_order_than_the_readmes_is_told_what_it_lacks(tmp_path, monkeypatch):
     with ExitStack() as resources:
         platform, servers = open_tenant(resources, tmp_path, monkeypatch, ["shop", "blog"], 1)
-        for server in servers.values():
-            server.push("The first release", NEEDS_DATABASE)
-        for line in commands.replace("https://github.com/acme/shop", servers["shop"].url).splitlines():
-            assert "which is not set" not in run(platform, *shlex.split(line, comments=True)[1:])
-        with visit(platform, "shop.example.com") as visitor:
-            wait_until(lambda: visitor.get("/").text == "0", WAIT_S, "the site", errors=(httpx2.TransportError,))
+        follow_readme(platform, servers["shop"])
+        servers["blog"].push("The first release", NEEDS_DATABASE)
 
         def list_alerts():
             return [each["kind"] for each in platform.get("/alerts")["alerts"] if each["namespace"] == "blog"]
@@ -296,6 +309,7 @@ def run_export(platform, operator, kept):
         assert response.json()["versions"]["cron"] == "one hello"
 
 
+@pytest.mark.soak
 @pytest.mark.browser
 @pytest.mark.skipif(not Path(COMPOSE).is_file(), reason="docker compose is not installed")
 @pytest.mark.parametrize("kind", [DashboardOperator, CliOperator], ids=["dashboard", "cli"])

@@ -1,4 +1,7 @@
-"""Each write that a durable route has acknowledged survives a power cut. tests/applications has the soak."""
+"""Each write that a durable route has acknowledged survives a power cut, with plain files.
+
+CI has this guarantee with SQLite, in tests/applications/test_durable_responses.py.
+"""
 
 import itertools
 import threading
@@ -17,6 +20,7 @@ pytestmark = [
     pytest.mark.btrfs,
     pytest.mark.haproxy,
     pytest.mark.needs("nginx"),
+    pytest.mark.soak,
     pytest.mark.timeout(900),
 ]
 

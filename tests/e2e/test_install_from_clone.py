@@ -14,14 +14,16 @@ import pytest
 
 from hivemind.client.pinning import API_NAME
 from tests.e2e.installing import ROOT, VERSION, pinned, typed
+from tests.e2e.pool_disk import check_pool, install_on_empty_disk, open_machine_with_disk
 from tests.lab.capture import Capture
 from tests.lab.debian import DebianLab, Machine, why_no_debian
 from tests.support.history import require_commit
-from tests.support.images import write_busybox_archive
+from tests.support.images import BUSYBOX_IMAGE, write_busybox_archive
 from tests.support.wheels import collect_wheels
 
-pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 LIBRARIES = "/root/wheels"
+INSTALLER = f"PIP_NO_INDEX=1 PIP_FIND_LINKS={LIBRARIES} clone/scripts/install"
 
 
 @pytest.fixture(scope="module")
@@ -45,21 +47,55 @@ def machine(wheels: Path) -> Iterator[Machine]:
         yield machine
 
 
+def copy_clone(machine: Machine, wheels: Path, folder: Path) -> None:
+    """Give a machine the last commit as /root/clone, and the libraries."""
+    require_commit("HEAD")
+    clone = folder / "clone.tar"
+    subprocess.run(["git", "-C", ROOT, "archive", "--prefix", "clone/", "--output", clone, "HEAD"], check=True)
+    for archive in (wheels, clone):
+        machine.copy(archive, "/root")
+        machine.shell(f"tar -xf {archive.name}")
+    # The installer runs `apt-get update`, which reaches no archive here.
+    machine.shell("echo 'Acquire::Retries 0;' >/etc/apt/apt.conf.d/retries")
+
+
+def log_in(machine: Machine) -> str:
+    """Log in as the README says, and return the password."""
+    password = typed(machine, "journalctl -u hivemind | grep password").split()[-1]
+    typed(machine, "hivemind login", login=f"login --password {password}")
+    return password
+
+
+@pytest.mark.btrfs
+def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(wheels: Path, tmp_path: Path) -> None:
+    """One installation serves both checks, since it takes minutes."""
+    with open_machine_with_disk(tmp_path) as (machine, device):
+
+        def install(options: str, *, check: bool = True) -> str:
+            return machine.shell(f"{INSTALLER} {options} 2>&1", check=check)
+
+        copy_clone(machine, wheels, tmp_path)
+        install_on_empty_disk(machine, device, install)
+        assert machine.shell("systemctl is-enabled hivemind docker").split() == ["enabled", "enabled"]
+        log_in(machine)
+        assert typed(machine, "hivemind cluster token").startswith("hm1.")
+        machine.copy(image := write_busybox_archive(tmp_path), "/root")
+        machine.shell(f"docker load -i {image.name}")
+        check_pool(machine, BUSYBOX_IMAGE, install)
+        assert "sleep 600" in machine.shell("docker ps --all --no-trunc")
+
+
+@pytest.mark.soak
 def test_a_cluster_from_a_clone_sends_no_secret_in_clear(wheels: Path, tmp_path: Path) -> None:
     """Captures all interfaces of both machines, loopback too, while the commands of the README are typed."""
-    clone, value = tmp_path / "clone.tar", secrets.token_hex(16)
-    require_commit("HEAD")
-    subprocess.run(["git", "-C", ROOT, "archive", "--prefix", "clone/", "--output", clone, "HEAD"], check=True)
+    archive, value = write_busybox_archive(tmp_path), secrets.token_hex(16)
     with DebianLab(2) as lab:
         first, other = lab.machines
-        for archive in (wheels, clone, write_busybox_archive(tmp_path)):
-            first.copy(archive, "/root")
-        first.shell("tar -xf wheels.tar && tar -xf clone.tar")
+        copy_clone(first, wheels, tmp_path)
+        first.copy(archive, "/root")
         with Capture(lab.machines, tmp_path / "readme") as readme:
-            settings = f"PIP_NO_INDEX=1 PIP_FIND_LINKS={LIBRARIES}"
-            typed(first, "./scripts/install", **{"./scripts": f"{settings} clone/scripts"})
-            password = typed(first, "journalctl -u hivemind | grep password").split()[-1]
-            typed(first, "hivemind login", login=f"login --password {password}")
+            typed(first, "./scripts/install", **{"./scripts/install": INSTALLER})
+            password = log_in(first)
             token = typed(first, "hivemind cluster token")
             install = "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --token hm1.l3jv…"
             typed(other, install, **{"hm1.l3jv…": token}, **pinned(first))
@@ -91,6 +127,7 @@ def test_a_cluster_from_a_clone_sends_no_secret_in_clear(wheels: Path, tmp_path:
         assert "ready" in other.shell("hivemind node ls")
 
 
+@pytest.mark.soak
 def test_uv_installs_a_wheel(machine: Machine) -> None:
     machine.shell("apt-get install -y python3-venv && python3 -m venv uv")
     machine.shell(f"uv/bin/pip install --no-index --find-links {LIBRARIES} uv")

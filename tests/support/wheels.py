@@ -6,7 +6,16 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
+from importlib.util import find_spec
 from pathlib import Path
+
+
+def find_pip(work: Path) -> list[str | Path]:
+    """Return the command of a pip for this Python. An environment that uv has made has none, so `work` gets one."""
+    if find_spec("pip"):
+        return [sys.executable, "-m", "pip"]
+    subprocess.run([sys.executable, "-m", "venv", work / "venv"], check=True)
+    return [work / "venv/bin/python", "-m", "pip"]
 
 
 def collect_wheels(clone: Path, folder: Path, pip: Sequence[str | Path] = ()) -> None:
@@ -16,10 +25,7 @@ def collect_wheels(clone: Path, folder: Path, pip: Sequence[str | Path] = ()) ->
     """
     lines = (clone / "scripts/requirements.txt").read_text().splitlines()
     with tempfile.TemporaryDirectory() as work:
-        if not pip:
-            subprocess.run([sys.executable, "-m", "venv", f"{work}/venv"], check=True)
-            pip = [f"{work}/venv/bin/python", "-m", "pip"]
         pins = Path(work, "pins")
         pins.write_text("\n".join(line.removesuffix(" \\") for line in lines if "==" in line and line[0] != "#"))
-        wheel = [*pip, "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
+        wheel = [*(pip or find_pip(Path(work))), "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
         subprocess.run([*wheel, "--constraint", str(pins), str(clone), "hatchling", "editables", "uv"], check=True)
