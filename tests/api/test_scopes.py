@@ -63,7 +63,7 @@ async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", [route for route in SCOPED if route not in OF_BACKUPS], ids=lambda route: route.name)
-@pytest.mark.parametrize("level", [NAMES_PER_NAMESPACE - 1, LEVEL])
+@pytest.mark.parametrize("level", [pytest.param(NAMES_PER_NAMESPACE - 1, marks=pytest.mark.soak), LEVEL])
 async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route, level: int) -> None:
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
     for seeded in (ours, theirs) if route.path.startswith("/databases") else ():

@@ -12,7 +12,8 @@ from tests.applications.wordpress import WordPress
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy, pytest.mark.timeout(1800)]
 
 PLATFORMS = {"one-node": (Hivemind, 1), "three-nodes": (Hivemind, 3), "compose": (Compose, 1)}
-IN_CI = {(Miniflux, "one-node"), (Ntfy, "one-node")}
+IN_CI = {(Ntfy, "one-node")}
+"""CI also runs Miniflux, in test_disaster_recovery.py."""
 CASES = [
     pytest.param(kind, *platform, id=f"{kind.name}-{name}", marks=() if (kind, name) in IN_CI else pytest.mark.soak)
     for kind in (Miniflux, Ntfy, Gitea, WordPress, Guestbook)

@@ -115,7 +115,8 @@ def test_no_method_hides_another():
     assert len({*GENERATED, *HANDWRITTEN}) == len(list(python_operations(ROUTES.values()))) + len(HANDWRITTEN)
 
 
-@BOTH
+# These methods of SyncClient are translated from those of Client. CI calls its transport by the handwritten ones.
+@pytest.mark.parametrize("kind", [Client, pytest.param(SyncClient, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", GENERATED)
 async def test_a_generated_method(kind, name):
     operation = GENERATED[name]

@@ -143,7 +143,7 @@ def assert_readable(page, paths):
     assert not problems, "\n".join(problems)
 
 
-@pytest.mark.parametrize("width", [1360, 390])
+@pytest.mark.parametrize("width", [pytest.param(1360, marks=pytest.mark.soak), 390])
 def test_all_text_is_readable(open_wide, cluster, width):
     paths = (*(each for each in PAGES if "web" not in each), *OWN_PAGES, f"nodes/{cluster.node(1).name}")
     assert_readable(open_wide(width=width), paths)

@@ -60,7 +60,8 @@ def settled(page: Page) -> None:
     expect(page.locator("main .loading")).to_have_count(0)
 
 
-@pytest.mark.parametrize(("width", "theme"), [(1440, "light"), (390, "dark")])
+# CI has narrow pages in test_layout.py.
+@pytest.mark.parametrize(("width", "theme"), [(1440, "light"), pytest.param(390, "dark", marks=pytest.mark.soak)])
 def test_every_page_fits_and_has_no_serious_fault(open_page: Any, cluster: Any, width: int, theme: str) -> None:
     page = open_page(viewport={"width": width, "height": 844}, color_scheme=theme)
     settled(page)

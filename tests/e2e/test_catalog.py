@@ -1,4 +1,4 @@
-"""Templates in both formats on three hosts: installed, reached by HTTPS, updated, and whole after a power cut."""
+"""Templates in both formats on real hosts: installed, reached by HTTPS, updated, and whole after a power cut."""
 
 from __future__ import annotations
 
@@ -70,8 +70,8 @@ class Visitor:
 
 
 @pytest.fixture
-def visitor(tmp_path: Path) -> Iterator[Visitor]:
-    with open_postgres_site(tmp_path / "cluster", 18) as site:
+def visitor(tmp_path: Path, hosts: int) -> Iterator[Visitor]:
+    with open_postgres_site(tmp_path / "cluster", 18, hosts=hosts) as site:
         yield Visitor(site, tmp_path)
 
 
@@ -80,7 +80,9 @@ def make_source(version: str) -> dict[str, str]:
 
 
 @pytest.mark.browser
-def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visitor) -> None:
+@pytest.mark.parametrize("hosts", [1, pytest.param(3, marks=pytest.mark.soak)])
+def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visitor, hosts: int) -> None:
+    """In CI, tests/applications/test_durable_responses.py cuts the power of a template's machine."""
     site = visitor.site
     replace_public_sources(site.cluster, "team", make_source("first"))
     began_s = time.monotonic()
@@ -117,6 +119,10 @@ def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visit
 
     for name in passwords:
         wait_for(name, "second", "rows: before", "files: before")
+    if hosts == 1:
+        return
+
+    for name in passwords:
         path = f"/databases/db?namespace={name}"
         wait_until(lambda path=path: site.call("GET", path)["protection"] == "synchronous", WAIT_S, path, poll_s=0.5)
     writers = [visitor.find_writer(name, volume) for name in passwords for volume in ("data", "uploads")]
@@ -129,6 +135,7 @@ def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visit
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("hosts", [3])
 def test_the_manual_is_followed(visitor: Visitor, tmp_path: Path) -> None:
     site, image = visitor.site, name_image(18)
     replace_public_sources(site.cluster, "coolify", make_coolify("umami", image))

@@ -40,6 +40,8 @@ def wait_reached(cluster, name, port):
     assert fetched.stdout.strip() in names, fetched.stderr
 
 
+# CI has the parts that need no Docker, in tests/integration/test_failing_parts.py.
+@pytest.mark.soak
 def test_each_part_works_again_and_no_container_notices(lab, clusters, tmp_path):
     clusters.stop()
     with LabCluster(lab, data_dir=tmp_path, program=PROGRAM) as cluster:

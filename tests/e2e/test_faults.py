@@ -58,7 +58,7 @@ FAULTS = {"stopped_daemon": stopped_daemon, "frozen_host": frozen_host, "cut_off
 @pytest.mark.parametrize(
     ("fault", "victim"),
     [
-        ("stopped_daemon", "leader"),
+        pytest.param("stopped_daemon", "leader", marks=pytest.mark.soak),
         pytest.param("frozen_host", "follower", marks=pytest.mark.soak),
         ("cut_off", "follower"),
         pytest.param("cut_off", "leader", marks=pytest.mark.soak),

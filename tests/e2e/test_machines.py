@@ -1,6 +1,7 @@
 """Common operations on an app, on different kinds of machines.
 
 Each kind of machine has a cluster of two hosts. Its tests build on each other, and run in the order of this file.
+CI has these operations on the default engine, and the containerd image store in test_dropped_digests.py.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from tests.lab.lab import Lab
 from tests.lab.place import fresh_place
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.soak]
 _TIMEOUT_S = 120.0
 _PLAIN_DOCKER = ("--ip-masq=true", "--mtu=1500")
 """The defaults of an engine without options."""
@@ -52,16 +53,9 @@ _MACHINES = {
     "Podman 4": Machine(release=RELEASES["podman-4"]),
     "Podman 5": Machine(release=RELEASES["podman-5"]),
 }
-_IN_EACH_RUN = {"Docker 28, images in containerd"}
 
 
-@pytest.fixture(
-    scope="module",
-    params=[
-        pytest.param(machine, id=name, marks=[] if name in _IN_EACH_RUN else pytest.mark.soak)
-        for name, machine in _MACHINES.items()
-    ],
-)
+@pytest.fixture(scope="module", params=[pytest.param(machine, id=name) for name, machine in _MACHINES.items()])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
     """A cluster of two hosts of this kind. `test_deploy` deploys an app with two replicas."""
     machine: Machine = request.param

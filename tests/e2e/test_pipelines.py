@@ -109,7 +109,9 @@ def forget_images(cluster: LabCluster) -> None:
                 engine.request("DELETE", f"/images/{quote(image['Id'])}?force=true")
 
 
+@pytest.mark.soak
 def test_from_a_push_to_running_replicas(cluster: LabCluster, git: GitServer, figure: Callable[[str], None]) -> None:
+    """CI has this path on one engine, in tests/integration/test_pipelines.py."""
     hivemind = command_line(cluster, 3)
     urls = [f"http://{cluster.node(number).address}:{PORT}/" for number in cluster.numbers]
 

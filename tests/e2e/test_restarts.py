@@ -110,6 +110,8 @@ def test_a_second_daemon_on_the_same_data_dir_is_refused(cluster: LabCluster) ->
     cluster.wait_ready(cluster.numbers)
 
 
+# CI has this case in test_engine_away.py.
+@pytest.mark.soak
 def test_containers_are_restarted_after_their_engine(cluster: LabCluster) -> None:
     """Without live-restore, a starting engine kills running containers. The next test has live-restore."""
     cluster.deploy(1, "web", 6)

@@ -64,7 +64,9 @@ def run_all(cluster: LabCluster, action: str, field: str) -> list[str]:
     return [each["message"] for each in wait_until(read_results, 600, f"the end of each {action}", poll_s=1)]
 
 
+@pytest.mark.soak
 def test_ten_volumes_are_backed_up_and_verified_and_nothing_is_killed(small: LabCluster) -> None:
+    """With a schedule for each volume. CI has the next test, with the backup policy."""
     node = small.node(1)
     (holder,), idle_mib = node.host.pids("dd"), read_peak_mib(node.pid)
     with serve_s3(small.lab.place.observer) as url:

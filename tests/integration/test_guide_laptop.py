@@ -57,7 +57,9 @@ def test_the_page(one: Cluster, fingerprint: str, tmp_path: Path) -> None:
     assert [name for name, context in saved["contexts"].items() if context["ca"]] == ["prod", "staging"]
 
 
-@pytest.mark.parametrize("system", SYSTEMS)
+@pytest.mark.parametrize(
+    "system", [pytest.param(each, marks=() if each == "win32" else pytest.mark.soak) for each in SYSTEMS]
+)
 def test_a_day_on_another_system(system: str, one: Cluster, fingerprint: str, tmp_path: Path) -> None:
     program = [sys.executable, "-m", "tests.support.other_systems", system]
     options = {"env": {**clean_environment(), "HOME": str(tmp_path), "PYTHONPATH": str(ROOT)}, "cwd": tmp_path}

@@ -33,6 +33,12 @@ REWORDED = {"app 'paused' has its data at": "paused has its data at", "has no co
 """Parts of the releases' messages → their present wording."""
 
 
+def parametrize_releases(*, in_ci: list[Path]) -> pytest.MarkDecorator:
+    """Run a test with each release. Those not `in_ci` are soaks."""
+    cases = [pytest.param(each, marks=() if each in in_ci else pytest.mark.soak, id=each.name) for each in RELEASES]
+    return pytest.mark.parametrize("release", cases)
+
+
 def changed(before: Any, now: Any, where: str) -> Iterator[str]:
     """The paths at which an answer differs from that of the released version. Additional fields are accepted."""
     match before, now:
@@ -48,7 +54,7 @@ def changed(before: Any, now: Any, where: str) -> Iterator[str]:
                 yield f"{where}: {before!r} was stored, {now!r} is answered"
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+@parametrize_releases(in_ci=[RELEASES[0], *RELEASES[-2:]])
 def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
     unpack_data_dir(release, tmp_path / NAME)
     with OneNode(tmp_path, program=program(release)) as cluster:
@@ -58,11 +64,7 @@ def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
             wait_until(lambda: _has_read_secret(cluster, release), 60, "the start of the app with a secret")
 
 
-@pytest.mark.parametrize(
-    "release",
-    [pytest.param(each, marks=pytest.mark.soak if each in RELEASES[1:-2] else ()) for each in RELEASES],
-    ids=lambda path: path.name,
-)
+@parametrize_releases(in_ci=[RELEASES[0], RELEASES[-1]])
 def test_a_backup_can_start_a_new_cluster(tmp_path: Path, release: Path) -> None:
     cluster = OneNode(tmp_path, program=program(release))
     command = ["admin", "restore", str(release / "backup"), "--name", NAME, "--data-dir", str(cluster.node(1).data_dir)]

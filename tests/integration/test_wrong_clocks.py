@@ -121,7 +121,9 @@ def test_nothing_is_lost_and_all_works_again(site: Site, role: str, offset: str,
     assert max(parse_name(name).began_s for name in site.list_backups()) < time.time() + 60
 
 
-@pytest.mark.parametrize("release", [None, pytest.param(RELEASES[6], marks=pytest.mark.soak)])
+# CI has the boot and the recovery in tests/sim/cluster/test_wrong_clocks.py.
+@pytest.mark.soak
+@pytest.mark.parametrize("release", [None, RELEASES[6]])
 def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, release: str | None) -> None:
     """A year later, its certificate has expired. Version 0.6.0 would refuse to start then, so it gets 30 days."""
     program = PROGRAM if release is None else released_program(tmp_path / "released", release)

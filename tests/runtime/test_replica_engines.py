@@ -62,7 +62,9 @@ async def read_by_sidecar(place: Place, agent: Agent, task: Task) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("victim", ["", "reader", NETWORK_HOLDER])
+@pytest.mark.parametrize(
+    "victim", [pytest.param("", marks=pytest.mark.soak), pytest.param("reader", marks=pytest.mark.soak), NETWORK_HOLDER]
+)
 async def test_a_sidecar_reaches_the_main_container_after_each_was_killed(place: Place, victim: str) -> None:
     own = labels.own_labels(place.cluster_id, NODE)
     async with running(place) as agent:

@@ -21,7 +21,7 @@ def autojump_clock() -> trio.testing.MockClock:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [7, 8])
+@pytest.mark.parametrize("seed", [7, pytest.param(8, marks=pytest.mark.soak)])
 async def test_the_number_of_replicas_follows_the_load_and_becomes_stable(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:

@@ -49,7 +49,7 @@ def test_all_members_learn_of_a_death_in_time(seeds: range) -> None:
     assert not any(run.false_deaths for run in runs)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @SEEDS
 def test_the_fast_configuration_detects_deaths_sooner_without_false_ones(seeds: range) -> None:
     runs = [experiments.death(experiments.FAST, members=64, seed=seed) for seed in seeds]

@@ -26,9 +26,15 @@ pytestmark = [
         [pytest.param(each, marks=pytest.mark.soak if each in FULLY_RECORDED[1:-1] else ()) for each in FULLY_RECORDED],
         ids=lambda path: path.name,
     ),
-    pytest.mark.parametrize("compression", COMPRESSIONS),
     # The cost of the key derivation is part of the format, so these tests must not lower it.
-    pytest.mark.parametrize("encryption", ["plain", pytest.param("encrypted", marks=pytest.mark.slow)]),
+    pytest.mark.parametrize(
+        ("compression", "encryption"),
+        [
+            *((each, "plain") for each in COMPRESSIONS),
+            pytest.param(COMPRESSIONS[0], "encrypted", marks=pytest.mark.slow),
+            *(pytest.param(each, "encrypted", marks=pytest.mark.soak) for each in COMPRESSIONS[1:]),
+        ],
+    ),
 ]
 
 

@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.haproxy]
 SECONDS = float(os.environ.get("HIVEMIND_SWEEP_SECONDS", "3600"))
 SEED = os.environ.get("HIVEMIND_SWEEP_SEED", "1")
 ONLY = os.environ.get("HIVEMIND_SWEEP_ONLY", "")
+ONE_ROUND = ("--seed", "0", "--rounds", "1", "--visits", "10", "--only", ONLY)
 _ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "HOME": "/root",
@@ -49,10 +50,17 @@ def sweep(tmp_path: Path, *options: str) -> str:
 
 
 @pytest.mark.timeout(2400)
+def test_a_round_of_odd_values(tmp_path: Path, figure: Callable[[str], None]) -> None:
+    figure(sweep(tmp_path, *ONE_ROUND))
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(2400)
 def test_a_valid_request_for_every_write_and_some_rounds_of_odd_values(
     tmp_path: Path, figure: Callable[[str], None]
 ) -> None:
-    figure(sweep(tmp_path, "--seed", "0", "--check-recipes", "--rounds", "1", "--visits", "10", "--only", ONLY))
+    """In CI, tests/api/test_valid_requests.py sends a valid request to every route."""
+    figure(sweep(tmp_path, "--check-recipes", *ONE_ROUND))
 
 
 @pytest.mark.soak

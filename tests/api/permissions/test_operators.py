@@ -158,6 +158,8 @@ OBSTACLES: dict[str, Callable[[ValidRequest], Awaitable[dict[str, str]]]] = {
         for word in ("read", "create", "update", "delete", "secrets", "volumes", "config-files", "deployments")
     },
 }
+OBSTACLES_IN_CI = ("none", "quota", "suspension", "repetition", "no update")
+"""One of each kind."""
 UPDATES: dict[str, dict[str, Any]] = {
     "POST /deploy": {"body": {"name": "web", "image": "web:3", "replicas": 3}, "query": {"update": "true"}},
     "PUT /stacks/{stack_name}": {"variables": ["demo"]},
@@ -168,13 +170,16 @@ UPDATES: dict[str, dict[str, Any]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", DRY_RUNS, ids=lambda route: route.name)
-async def test_a_dry_run_is_refused_exactly_if_the_request_is(route: Route[Any]) -> None:
+@pytest.mark.parametrize(
+    "names", [OBSTACLES_IN_CI, pytest.param(tuple(OBSTACLES), marks=pytest.mark.soak)], ids=["some", "all"]
+)
+async def test_a_dry_run_is_refused_exactly_if_the_request_is(route: Route[Any], names: tuple[str, ...]) -> None:
     predicted, observed = {}, {}
-    for name, obstacle in OBSTACLES.items():
+    for name in names:
         for change in ({}, UPDATES[route.name]) if route.name in UPDATES else ({},):
             async with prepare_request(route) as valid:
                 request = replace(valid, **change)
-                headers = await obstacle(request)
+                headers = await OBSTACLES[name](request)
                 part = "body" if has_dry_body(route) else "query"
                 dry = replace(request, **{part: getattr(request, part) | {"dry_run": part == "body" or "true"}})
                 for statuses, each in ((predicted, dry), (observed, request)):

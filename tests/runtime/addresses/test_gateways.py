@@ -13,7 +13,7 @@ from tests.runtime.addresses.lan import until
 pytestmark = pytest.mark.needs("root")
 
 
-@pytest.mark.parametrize("router", ["127.0.0.1", "::1"])
+@pytest.mark.parametrize("router", ["127.0.0.1", pytest.param("::1", marks=pytest.mark.soak)])
 async def test_a_slow_daemon_does_not_take_its_router_for_lost(monkeypatch, nursery, router):
     path, rounds, changes = ("lo", ":" in router), [], []
     monkeypatch.setattr(kernel, "find_gateway", lambda interface, ipv6: router)

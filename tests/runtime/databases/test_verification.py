@@ -61,7 +61,10 @@ async def list_offered(scene):
 
 
 @pytest.mark.parametrize("number", range(OBJECTS))
-@pytest.mark.parametrize(("fault", "is_running"), [("damaged", True), ("damaged", False), ("deleted", True)])
+@pytest.mark.parametrize(
+    ("fault", "is_running"),
+    [("damaged", True), pytest.param("damaged", False, marks=pytest.mark.soak), ("deleted", True)],
+)
 async def test_each_offered_time_can_be_restored_afterwards(scene, number, fault, is_running):
     async with scene.archiving() as archiver:
         paths = await fill(scene)

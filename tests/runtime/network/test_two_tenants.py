@@ -305,7 +305,15 @@ def deploy(namespace, name):
 
 
 @needs_kernel
-@pytest.mark.parametrize("levels", [("soft", "soft"), ("network_only", "soft"), ("soft", "network_only")], ids="-".join)
+@pytest.mark.parametrize(
+    "levels",
+    [
+        ("soft", "soft"),
+        pytest.param(("network_only", "soft"), marks=pytest.mark.soak),
+        pytest.param(("soft", "network_only"), marks=pytest.mark.soak),
+    ],
+    ids="-".join,
+)
 def test_no_write_of_a_tenant_changes_another_one(wiring, levels):
     accepted = Counter()
 

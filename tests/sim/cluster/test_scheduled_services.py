@@ -64,7 +64,9 @@ def release(version, migration="true", needs=AFTER_MIGRATION):
     }
 
 
-@pytest.mark.parametrize("needs", [AFTER_MIGRATION, ["web"]], ids=["directly", "through-web"])
+@pytest.mark.parametrize(
+    "needs", [pytest.param(AFTER_MIGRATION, marks=pytest.mark.soak), ["web"]], ids=["directly", "through-web"]
+)
 def test_code_runs_only_after_its_migration(stack, needs):
     for version in 1, 2:
         stack.write(release(version, needs=needs))
@@ -78,7 +80,9 @@ def test_code_runs_only_after_its_migration(stack, needs):
     assert "tick 3" not in STORY
 
 
-@pytest.mark.parametrize("needs", [AFTER_MIGRATION, ["web"]], ids=["directly", "through-web"])
+@pytest.mark.parametrize(
+    "needs", [pytest.param(AFTER_MIGRATION, marks=pytest.mark.soak), ["web"]], ids=["directly", "through-web"]
+)
 def test_failed_without_a_rollback_the_job_waits_and_says_so(stack, needs):
     stack.write(release(1, needs=needs))
     stack.deploy()

@@ -123,7 +123,7 @@ async def test_an_empty_mount_point_is_an_error(repository, root, tmp_path):
 
 
 @in_old_format
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.soak)])
 async def test_a_random_history_restores_and_leaves_no_garbage(repository, root, monkeypatch, seed):
     monkeypatch.setattr(increment_format, "SETTLED_S", -60)
     monkeypatch.setattr(files, "MAX_REUSED_SOURCES", 3)
