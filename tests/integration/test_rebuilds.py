@@ -75,7 +75,7 @@ def test_an_edit_of_one_service_does_not_restart_another(site: Site, tmp_path: P
     assert "building" not in deploy(site, stack, tmp_path, {"../unrelated": ""})
 
 
-@pytest.mark.parametrize("stack", ["secret", "git-secret"])
+@pytest.mark.parametrize("stack", ["secret", pytest.param("git-secret", marks=pytest.mark.soak)])
 def test_a_secret_reaches_only_its_step(site: Site, docker_host: str, tmp_path: Path, monkeypatch, stack: str) -> None:
     token, engine = secrets.token_hex(10), EngineApi(docker_host)
     mount = f"--mount=type=secret,id=token,required,dst=/{token[:5]}"

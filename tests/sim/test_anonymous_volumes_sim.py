@@ -327,7 +327,7 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
         assert "row-0" in world.stored_rows()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 4))])
+@pytest.mark.parametrize("seed", range(4))
 async def test_an_update_in_the_moment_of_the_upgrade(
     seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
@@ -337,7 +337,7 @@ async def test_an_update_in_the_moment_of_the_upgrade(
         await _go(world, "update start-first")
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 4))])
+@pytest.mark.parametrize("seed", range(4))
 async def test_an_update_before_the_first_start(
     seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:

@@ -138,7 +138,7 @@ def test_of_two_running_daemons_the_replaced_one_ends_after_a_partition(simulate
 @pytest.mark.parametrize(
     ("addresses", "seeds"),
     [
-        pytest.param((1, 2, 13), {}, id="one"),
+        pytest.param((1, 2, 13), {}, id="one", marks=pytest.mark.soak),
         pytest.param((11, 12, 13), {1: 2, 2: 3}, id="all-in-a-chain"),
         pytest.param((2, 3, 1), {}, id="swapped", marks=pytest.mark.soak),
         pytest.param((11, 12, 13, 14, 15), {1: 2, 3: 4, 4: 5, 2: 5}, id="five", marks=pytest.mark.soak),

@@ -391,7 +391,7 @@ def test_a_damaged_file_is_named_salvaged_and_repaired(open_shop):
     assert (find_uploads(shop) / "photo").read_bytes() == photo
 
 
-@pytest.mark.parametrize("end", ["kill9", "sigterm", "cancel"])
+@pytest.mark.parametrize("end", ["kill9", pytest.param("sigterm", marks=pytest.mark.soak), "cancel"])
 def test_a_download_resumes_after_a_restart(open_shop, monkeypatch, end):
     shop, read_range, starts = open_shop(), DirectoryStore.read_range, []
     shop.release("old")
