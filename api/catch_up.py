@@ -27,8 +27,8 @@ TIMEOUT_COOLDOWN_S = 5.0
 immediately.
 """
 CHECK_INTERVAL_S = 0.05
-"""Minimum interval between pre-rejection checks, so that requests for nonexistent objects cannot keep the leader
-busy.
+"""Minimum interval between the catch-ups that precede rejecting a read, so that requests for nonexistent objects cannot
+keep the leader busy.
 """
 RECENT_S = 0.1
 """How long after a successful leader confirmation the next one is assumed likely to succeed. Correctness does not
@@ -106,7 +106,9 @@ class CatchUp:
         self._confirmed_at_s = trio.current_time()
 
     async def try_confirm_with_leader(self) -> bool:
-        """Make a single attempt of `prepare_write`, and return whether it succeeded."""
+        """Try once to have a quorum confirm the leader and to apply the leader's commits. Return whether that
+        succeeded.
+        """
         return await self._catch_up_with_timeout(self._confirmed, TIMEOUT_S) is None
 
     async def prepare_read(self) -> None:

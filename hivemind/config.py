@@ -39,8 +39,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     Attributes:
         restart_grace_s: how long a daemon that announced a restart keeps its containers before they are rescheduled.
             The default, 60 s, is longer than a package upgrade takes.
-        lost_after_s: a node that gossip suspects is declared lost once its peer channel has not responded to the leader
-            for this long. The default, 2 s, is longer than a TCP retransmission.
+        lost_after_s: how long a node may fail to respond to the leader, while gossip also suspects it, before it is
+            declared lost. The default, 2 s, is longer than a TCP retransmission.
         voter_grace_s: how long a lost voter keeps its vote. The default, 30 s, is enough for a virtual machine to
             reboot.
         deploy_watch_s: how long new replicas must keep running for their deploy to succeed. The default, 10 s, catches

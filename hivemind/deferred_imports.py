@@ -50,7 +50,7 @@ class _PlaceholderBase:
 
 
 def make_lazy_function_module(name: str, *functions: str) -> LazyModule:
-    """Return a lazy module whose `functions` can be imported by name without loading the real module.
+    """Return a lazy module from which the given functions can be imported without loading the real module.
 
     The real module is imported when one of the functions is called.
     """

@@ -74,8 +74,8 @@ async def await_network(bind: str, before: str) -> None:
 
     `before` is the node's previous address.
 
-    Services may start before the network is up: Debian's installer configures `allow-hotplug`, with which ifupdown does
-    not wait for DHCP. If the node advertised its loopback address, the other nodes could not reach it.
+    Services may start before the network is up: Debian's installer configures interfaces as `allow-hotplug`, so
+    ifupdown does not wait for DHCP. If the node advertised its loopback address, the other nodes could not reach it.
     """
     address = own_address(bind)
     if address != LOOPBACK or bind == LOOPBACK:

@@ -39,7 +39,9 @@ def read_passphrase(path: Path) -> bytes:
 
 
 def list_passphrase_candidates(path: Path) -> list[bytes]:
-    """Return the interpretations of a passphrase file to try on an existing archive, the current format first.
+    """Return the possible passphrases in a passphrase file, to try in order on an existing archive.
+
+    The first candidate is the one that the current release would use.
 
     Releases up to 0.6.0 used the file's raw bytes, even if it was empty, and the API accepts passphrases without
     stripping them. Raises BadSecretFile.

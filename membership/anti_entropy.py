@@ -198,10 +198,9 @@ class AntiEntropy:
         )
 
     def _make_sender_tombstones(self, body: PushPull) -> list[MemberRecord]:
-        """Return a dead record for the sender if it was reaped here and its incarnation is not above its floor.
-
-        The floor is the last incarnation seen before reaping. Such a sender has lost its stored incarnation. Reporting
-        it as dead makes it refute with an incarnation that is high enough.
+        """Return a dead record for the sender if this member has reaped it and the sender is reusing an old
+        incarnation. An incarnation is old if it is not above the last one seen before reaping. Such a sender has lost
+        its stored incarnation. Reporting it as dead makes it refute with an incarnation that is high enough.
         """
         return [
             msgspec.structs.replace(record, incarnation=floor, state=MemberState.DEAD)

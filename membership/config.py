@@ -67,8 +67,8 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     suspicion_confirmations: int | None = None
     """How many accusers besides the first reduce the suspicion timeout to its minimum.
 
-    None means `suspicion_mult` - 2, as in memberlist. An explicit number lets you lower the minimum without trusting a
-    single accuser more.
+    None means `suspicion_mult` - 2, as in memberlist. Set a number to keep requiring several accusers when you lower
+    `suspicion_mult`.
     """
 
     buddy: bool = True

@@ -21,7 +21,9 @@ Address: TypeAlias = tuple[str, int]
 """IP address and port."""
 
 MAX_FLOORS = 65_536
-"""Maximum number of floors kept. The oldest go first, which bounds memory if names are never reused."""
+"""Maximum number of reaped members whose last incarnation (floor) is kept. The oldest go first, which bounds memory if
+names are never reused.
+"""
 
 
 class MemberState(IntEnum):
@@ -110,7 +112,7 @@ class MemberTable:
         return self._floors.get(name)
 
     def above_floor(self, name: str, incarnation: int) -> bool:
-        """Whether a claim about an unknown member is newer than its floor."""
+        """Whether a claim about an unknown member is newer than the last incarnation remembered for it (its floor)."""
         floor = self._floors.get(name)
         return floor is None or incarnation > floor
 

@@ -59,7 +59,9 @@ class PacketWriter:
         self._effects.append(Send(target, packet))
 
     def _make_accusation(self, name: str) -> Suspect | Dead | None:
-        """Return the claim that the recipient is suspect or dead, if it is considered so, for it to refute."""
+        """Return a `Suspect` or `Dead` claim about the packet's recipient, so that the recipient can refute it. None if
+        it is considered neither suspect nor dead.
+        """
         member = self._table.get(name)
         if not self._config.buddy or member is None:
             return None

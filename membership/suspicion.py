@@ -26,8 +26,8 @@ def shortest_suspicion_s(config: SwimConfig, live_members: int) -> float:
 def confirmations_wanted(config: SwimConfig, live_members: int) -> int:
     """Return k, the number of accusers besides the first that reduce the timeout to its minimum.
 
-    This is `suspicion_confirmations`, or by default suspicion_mult - 2 as in memberlist. It is 0 if the cluster has
-    fewer members than that besides the suspect and the first accuser, because their confirmations could never arrive.
+    This is `suspicion_confirmations`, or by default suspicion_mult - 2 as in memberlist. It is 0 if the cluster is too
+    small to supply that many confirmations. The suspect and the first accuser cannot confirm.
     """
     wanted = config.suspicion_confirmations
     if wanted is None:

@@ -19,8 +19,8 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
         parallel_pulls: the number of images pulled at once.
         report_batch_s: how long a status report waits to be batched with others into one log entry. This is shorter
             than a container start.
-        progress_batch_s: the same for less urgent statuses; see `StatusReporter`. This is longer than a container
-            start.
+        progress_batch_s: how long a less urgent status waits to be batched; see `StatusReporter`. This is longer than a
+            container start.
         resync_s: the interval between full listings of the containers, in case an event was lost.
         engine_ping_s: the interval between pings to the container engine while it appears healthy.
         engine_retry_first_s, engine_retry_last_s: the initial and maximum delay between attempts to reach an
@@ -53,8 +53,8 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
 def choose_parallel_starts(cpu_cores: float) -> int:
     """Return how many containers to start concurrently on a machine with `cpu_cores` cores.
 
-    A start takes 0.2 s of CPU and a little waiting. On 2 cores, `scripts/bench/deploy.py --floor-parallel` measured:
-    12 containers of one engine take 3.5 s one by one, 2.1 s with 4 at once and 2.4 s with 8; 30 containers of three
-    engines take 5.5 s with 4 at once, and 6.3 s and an eighth more CPU with 8.
+    A start takes 0.2 s of CPU and a little waiting. These times were measured on 2 cores with `scripts/bench/deploy.py
+    --floor-parallel`. On one engine, 12 containers take 3.5 s one by one, 2.1 s with 4 at once, and 2.4 s with 8. On
+    three engines, 30 containers take 5.5 s with 4 at once. With 8 at once, they take 6.3 s and an eighth more CPU.
     """
     return min(_MAX_PARALLEL_STARTS, round(cpu_cores) + 2)

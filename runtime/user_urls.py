@@ -2,10 +2,11 @@
 
 The node can reach services that its users must not: services that listen only on the node itself, and a cloud's
 metadata server. URLs therefore may not resolve to the node's own addresses or to link-local addresses, unless a setting
-allows them. Ports that are open for apps are allowed, or a git server in the cluster could not serve the cluster's
-pipelines.
+allows them. Ports that the node has opened for apps are allowed, so that pipelines can use a git server that runs in
+the cluster.
 
-The servers of volumes and backups go through the same check, and may not be on other nodes either.
+The servers of network volumes and backup targets go through the same check. For them, the addresses of the other nodes
+are forbidden too.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from consensus.store.state import State
 
 
 def reject_held_app_replacement(state: State, reach: NamespaceScope, command: AnyCommand, now_s: float) -> None:
-    """Raise Conflict if `command` stops, restarts, updates or deletes a held app."""
+    """Raise Conflict if `command` stops, restarts, updates or deletes an app whose database is outside its volumes."""
     # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
     if not (held := [key for key in list_held_apps(state) if reach.holds(state.apps[key].spec.namespace)]):
         return

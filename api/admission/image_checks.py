@@ -34,8 +34,8 @@ async def check_image_policies(
 ) -> list[str]:
     """Return the policies' warnings about the command's images. If `may_wait`, first wait for missing scans.
 
-    `reach` gives the namespaces whose credentials and policies apply to the command, or to each command of a batch;
-    None means all. The cluster rejects commands for other namespaces.
+    `reach` gives the namespaces whose credentials and policies apply; None means all. For a batch, it may be given per
+    command. The cluster rejects commands for other namespaces.
 
     Raises Unavailable if a policy requires a scan result that is not available yet, and Conflict if the image cannot be
     scanned.

@@ -53,7 +53,8 @@ def admit_references(
 def check_spec_references(
     state: State, spec: WorkloadSpec, before: WorkloadSpec | None, open_secret: OpenSecret
 ) -> list[str]:
-    """Check `spec` for unresolved references. Return a warning if it only keeps those that `before` already had.
+    """Check `spec` for unresolved secret references. References that the previous spec `before` already had cause only
+    a warning, which is returned.
 
     Raises:
         UnresolvedReference: the spec adds a new unresolved reference.

@@ -80,7 +80,9 @@ class Authenticator:
         raise error
 
     async def identify_bearer(self, token: str) -> Identity:
-        """Like `identify_token`, but catch up with the leader before rejecting a token that this node does not know."""
+        """Return the identity for a JWT or an API key. Before rejecting a token that this node does not know, catch up
+        with the leader.
+        """
         state = self._deps.replica.state
         try:
             return self.identify_token(token)

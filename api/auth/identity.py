@@ -44,7 +44,8 @@ class RunScope(Struct, frozen=True, kw_only=True):
 
 
 class InputLimit(Struct, frozen=True):
-    """Removes node access from a request that reuses input stored by a user who lacks that access.
+    """A restriction on a request that reuses input stored by a user without node access. The request then has no node
+    access either.
 
     Attributes:
         reach: the namespaces in which the request keeps its permissions.
@@ -165,7 +166,9 @@ class Identity(Struct, frozen=True, kw_only=True):
         return reach
 
     def authorise(self, need: RequiredPermission) -> NamespaceScope:
-        """Like `reach`, but raise PermissionDenied, naming the missing permission, if no namespace is allowed."""
+        """Return the namespaces in which the user has the permission `need`. If there are none, raise PermissionDenied,
+        naming the permission.
+        """
         reach = self.reach(need)
         if reach.nowhere:
             raise self._make_denied_error(need)

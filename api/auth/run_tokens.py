@@ -19,7 +19,9 @@ PREFIX = "hmr_"
 
 
 class RunClaims(Struct, frozen=True):
-    """The claims of a run token: the run, its attempt, and the owner of the spec that it executes."""
+    """The claims of a run token: the run, its attempt, and the user who owns the pipeline spec that the run
+    executes.
+    """
 
     run_id: str
     attempt: int

@@ -24,8 +24,8 @@ _ALGORITHM = "EdDSA"
 PASSWORD_LOGIN = "password"
 """The login method assumed for a token without a `login` claim. Earlier releases had no other method."""
 _MAX_AHEAD_S = 2 * 86400.0
-"""A token that starts and ends further in the future than this was issued by a clock that was ahead, since tokens last
-only a day.
+"""Tokens last only a day, so a token whose start and expiry are both further in the future than this was issued by a
+clock that was ahead.
 """
 _REQUIRED = ["sub", "jti", "iat", "exp", "ver"]
 

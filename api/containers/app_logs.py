@@ -40,7 +40,7 @@ class LogSource(Struct, frozen=True):
 
     Attributes:
         tasks: returns the tasks of the app or run in a given state.
-        over: returns whether the app is deleted or the run has finished, so that no more tasks will be created.
+        over: returns whether the app is deleted or the run has finished, in which case no more tasks will be created.
     """
 
     tasks: Callable[[State], list[Task]]

@@ -130,7 +130,7 @@ def _find_image_for_data(state: State, stack: str, name: str) -> str:
 
 
 def list_databases_without_app(state: State, stack: str, settings: StackSettings) -> list[str]:
-    """Return the add-on databases that have no app, as for a one-off command after `stack rm`."""
+    """Return the add-on databases that have no app, as happens when a one-off command runs after `stack rm`."""
     return [name for name in settings.databases if find_row_by_name(state, "apps", stack, name) is None]
 
 

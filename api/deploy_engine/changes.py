@@ -183,7 +183,7 @@ def _plan_kind_changes(
 def _plan_endpoint_release(state: State, app: App, moving: RoutesAndPorts) -> Operation:
     """Plan an update that removes the `moving` domains and ports from an app.
 
-    The update replaces no replicas, so the domains and ports are free within the same Raft log entry.
+    The update does not replace any replicas, so the domains and ports are free within the same Raft log entry.
     """
     spec = moving.remove_from(to_request_spec(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
@@ -195,7 +195,7 @@ def convert_pins_for_request(state: State, spec: W) -> W:
     """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
     A mount keeps an explicit version number only if that version still exists and is not the newest. The mount of an
-    add-on database's password never does, because the server accepts only the newest password.
+    add-on database's password never keeps a version number, because the server accepts only the newest password.
     """
 
     def name(table: str, mount: DataMount) -> DataMount:

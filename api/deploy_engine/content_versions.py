@@ -28,7 +28,8 @@ _KINDS = {"secrets": "secret", "config_files": "config-file"}
 def find_pinned_versions(state: State, stack: str, wanted: DesiredObjects, read: ReadSecret) -> Versions:
     """Return the older versions that a rollback has pinned the services to, if they have the desired contents.
 
-    Writing the same content again would replace every container that mounts it, although nothing changes for them.
+    Writing the same content again would replace every container that mounts it, although the content that the container
+    sees stays the same.
     """
     held = {}
     for table, name, content in _list_contents(wanted):
@@ -70,9 +71,10 @@ def keep_pinned_versions(state: State, stack: str, wanted: DesiredObjects, held:
 def record_content_versions(
     state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], held: Versions
 ) -> DesiredObjects:
-    """Return `wanted` with the secret and config versions after the deploy added to its `rendering` record.
+    """Return `wanted` with its `rendering` record extended by the version that each secret and config will have after
+    the deploy.
 
-    The stack's status uses them to detect when a user has added another version.
+    The stack's status uses these versions to detect when a user has added another version.
     """
     if (rendering := wanted.rendering) is None:
         return wanted

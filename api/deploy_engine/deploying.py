@@ -132,7 +132,9 @@ async def commit(
     dry_run: bool,
     follows_hooks: bool = False,
 ) -> Deployed:
-    """Commit or dry-run the result of `prepare`. The arguments are those of `deploy`. Raises `ApiError`."""
+    """Commit the deploy plan that `prepare` built, or only validate it in a dry run. `deploy` documents the arguments.
+    Raises `ApiError`.
+    """
     state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
@@ -171,8 +173,8 @@ async def commit(
 def _plan_stored_settings(call: Call, namespace: str, wanted: DesiredObjects) -> dict[str, Operation]:
     """Return the operations that update the stack's stored settings.
 
-    The settings are stored in a secret. Deploying files changes only bookkeeping in them, so the update is skipped for
-    a user who may not write secrets.
+    The settings are stored in a secret. The update is skipped if the user may not write secrets. That is safe, because
+    a deploy of files changes only the settings' internal bookkeeping.
     """
     needs = (RequiredPermission(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
     may_write = all(call.identity.reach(need).holds(namespace) for need in needs)

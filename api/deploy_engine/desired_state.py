@@ -58,8 +58,8 @@ class Owner(Struct, frozen=True):
 
     Attributes:
         adopts: whether it takes over existing apps and jobs that it declares, unless they belong to a Helm release.
-        is_stack: whether a Helm release is the whole stack of the same name, and so also owns what other formats
-            deployed there.
+        is_stack: whether this Helm release makes up the whole stack of the same name. It then also owns the objects
+            that were deployed to that stack from other formats, such as Compose.
     """
 
     label: str
@@ -93,7 +93,8 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         completed: the one-shot services whose desired version has already succeeded, and so does not run again.
         pulls: whether the deploy resolves all image tags again, and not only those with `pull_policy: always`.
         pins: whether the apps' specs pin older versions of secrets and configs, and keep their running images.
-        pins_jobs: whether scheduled jobs get the deploy's digests even with `pull_policy: always`, as apps do.
+        pins_jobs: whether scheduled jobs are pinned to the deploy's image digests even with `pull_policy: always`. Apps
+            always are.
         unsized: the apps whose replica count the file does not specify.
         unnumbered_ports: the ports that the deploy publishes on automatically chosen node ports, by app. The app's spec
             has them without `host_address`.

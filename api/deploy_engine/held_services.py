@@ -1,4 +1,5 @@
-"""Records that a deploy skipped the databases that are on hold, which protects them from being replaced.
+"""Records that a deploy skipped the update of a database app that is on hold. The cluster puts a database on hold to
+protect its data, and then does not replace its containers.
 
 See `consensus.queries.volumes.data_holds`.
 """

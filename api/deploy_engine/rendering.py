@@ -246,8 +246,9 @@ async def finalize_rendered_objects(call: Call, namespace: str, wanted: DesiredO
 def choose_settings_to_store(state: State, settings: StackSettings, objects: DesiredObjects) -> StackSettings:
     """Return the `settings` to store with a deploy of the rendered `objects`.
 
-    To remove a setting, nodes of version 0.7.0 need the record of the file values that it overrides (`hidden`). After
-    the upgrade, the last such record is left unchanged, because it belongs to the earlier deploys.
+    The settings' `hidden` field records the values in the files that the settings override. Nodes of version 0.7.0 need
+    it to remove a setting. Once the cluster is upgraded, the field is left unchanged, because it belongs to the earlier
+    deploys.
     """
     if state.feature_level >= STORED_SOURCES or objects.settings is None:
         return settings

@@ -23,7 +23,8 @@ def merge_rollback_settings(
     An added service is defined in the stack's settings instead of its files.
 
     If `restores_added` is set, services that were added or removed through the settings since then are also reverted.
-    Databases are never added or removed, but in that case get their earlier limits and fields.
+    Databases are the exception: they are never added or removed, but with `restores_added` they get their earlier
+    limits and fields back.
     """
     added = today.added_services
     if restores_added:
@@ -65,7 +66,8 @@ def list_volume_mounts(settings: ServiceSettings) -> list[FieldValue]:
 
 
 def _restore_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
-    """Return the current settings, with each route that already existed redirecting or serving as it did before.
+    """Return the current settings, with each route's redirect restored to what it was in the `earlier` settings. Newer
+    routes stay unchanged.
 
     A wrong redirect takes a site down, and undoing it removes no domain. A route with access guards is left unchanged.
     """

@@ -1,4 +1,5 @@
-"""Rejects a plan that would give a volume two writers that were never declared together. Does no I/O.
+"""Rejects a plan in which two workloads would write to the same volume, unless they were declared together. Does no
+I/O.
 
 Deploys, rollbacks and restores of all formats use this check. It compares the planned apps and jobs with those that the
 plan leaves unchanged, for whatever reason. Apps and jobs that the plan deletes or updates are safe, because they stop

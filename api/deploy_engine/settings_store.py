@@ -127,7 +127,7 @@ class SettingsStore:
         return encode_settings(replace(settings, variables=variables, variables_secret=None))
 
     def encode_change(self, settings: StackSettings) -> bytes | None:
-        """Encode `settings` like `encode`, or return None if they are unchanged.
+        """Encode `settings` as the next stored version, or return None if they are unchanged.
 
         Raises `InvalidRequest` if too large.
         """

@@ -1,8 +1,9 @@
 """Keeps secret variables' values out of specs, where viewers, histories, the Raft log and backups would see them.
 
 A spec gets a reference in place of each value, and mounts a secret that holds the value: see
-`consensus.model.secret_references`. Stack variables already reach the files as references. Only values that arrive as
-plain text, as in a Helm chart, are searched for, only once, and never in specs that Hivemind generates.
+`consensus.model.secret_references`. Stack variables already reach the files as references. Specs are searched only for
+values that arrive as plain text, as in a Helm chart. That search happens only once, and skips the specs that Hivemind
+generates.
 """
 
 from __future__ import annotations
@@ -63,8 +64,8 @@ def hide_secret_values(wanted: DesiredObjects, variables: Variables) -> DesiredO
 def replace_with_references(wanted: DesiredObjects, values: Mapping[str, str]) -> tuple[DesiredObjects, dict[str, str]]:
     """Replace each occurrence of one of `values` with a reference. Return the result and the values that were found.
 
-    Text may equal a variable's value by coincidence, and must then not change when the variable does. If the files also
-    refer to that variable explicitly, the matched text therefore gets a separate reference.
+    Text may equal a variable's value by coincidence, and must then not change when the variable does. So if the files
+    also use that variable by name, the matched text gets its own reference, separate from the variable's.
     """
     if not values:
         return wanted, {}

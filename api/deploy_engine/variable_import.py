@@ -13,8 +13,9 @@ from consensus.model.stack_settings import GitVariables, StackSettings, Variable
 def import_git_variables(stored: StackSettings, fields: GitVariables, *, is_newest: bool) -> StackSettings:
     """Merge the variables from the pipeline's `fields` into settings that are in the 0.7.0 format.
 
-    In 0.7.0, the pipeline overrode the newest settings, and only the pipeline had the names of secrets. Each deploy
-    copied the plain variables into the settings, so older versions have their own.
+    In 0.7.0, the pipeline's variables overrode the newest settings, and only the pipeline had the names of secrets.
+    Each deploy copied the plain variables into the settings, so older versions of the settings already contain their
+    own plain variables.
     """
     named = {name: Variable("", is_secret=True, secret=secret) for name, secret in fields.secret_variables.items()}
     if is_newest:

@@ -1,6 +1,7 @@
 """Handles the replication and failover settings that a stack's files request for its volumes.
 
-A deploy sets only the fields that the file mentions, so it deletes a copy only if the file specifies a lower number.
+A deploy sets only the fields that the file mentions, so it deletes a volume replica only if the file specifies a lower
+replica count.
 """
 
 from __future__ import annotations

@@ -235,7 +235,7 @@ def _preview_command(state: State, command: AnyCommand, number: int, now_s: floa
 class _PreparedOperation:
     """One operation of an atomic batch, whose handler is suspended when it proposes its command.
 
-    The operation may refer to objects that exist only in `after`, the state after the preceding operations.
+    `after` is the state after the preceding operations. The operation may refer to objects that exist only there.
     """
 
     def __init__(self, batch: Call, operation: Operation, number: int, after: State, title: str) -> None:

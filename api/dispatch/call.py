@@ -271,7 +271,9 @@ class Call:
         return body if self._identity is None else resolve_nodes_in_body(self.state, self._identity, body)
 
     async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
-        """Raise `InvalidRequest` if the body has `problems`, like `raise_for_problems`. Large bodies use a thread."""
+        """Raise `InvalidRequest` if the lazy iterator `problems` yields any problem with the body. For a large body, it
+        runs in a thread.
+        """
         if self._has_large_body:
             await trio.to_thread.run_sync(raise_for_problems, problems)
         else:
@@ -353,7 +355,8 @@ class Call:
     async def confirm(self) -> None:
         """Confirm that the local state is current. Raises `Unavailable`.
 
-        The handler of a `replicated` route must call this before it has any side effect other than `propose`.
+        The handler of a `replicated` route (one whose change is a single Raft command) must call this before it has any
+        side effect other than `propose`.
         """
         if self.own_term is not None:
             await self.own_term.confirm()
@@ -371,7 +374,11 @@ class Call:
             self.decision.add_premise(state, table, key)
 
     def depend_on_name(self, table: str, namespace: str, name: str) -> None:
-        """Like `depend_on`, but identify the row by namespace and name, since it may have no key yet."""
+        """Declare that the command depends on the row with this namespace and name, or on its absence.
+
+        The row may have no key yet. If it changes before the commit, the command has no effect and the handler runs
+        again.
+        """
         self.depend_on(table, find_or_make_key(make_namespace_lookup(self.state, table), namespace, name))
 
     def copy_with_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
@@ -395,7 +402,9 @@ class Call:
         return call
 
     async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
-        """Propose `command` as `propose` does, but return a Refusal instead of raising it."""
+        """Propose `command`, and return its outcome once this node has applied it. A rejection is returned as a
+        `Refusal`, not raised.
+        """
         self._run_admission_checks(command)
         return await self._commit(command, about=about, target=self.target, reach=(self.stored_permission_scope,))
 
@@ -627,7 +636,8 @@ class Call:
     async def make_page(
         self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.ListRequest
     ) -> Response:
-        """Return a page like `paginate`, but without filtering by permission.
+        """Convert `sources` with `show`, and return the page that the list options in `request` select. Does not filter
+        by permission.
 
         The client must be allowed to see all `sources`.
         """

@@ -52,9 +52,9 @@ class OptimisticWrite(Struct):
             self.premises[table, key] = make_row_precondition(state, table, key)
 
     def bind(self, origin: Origin, feature_level: int) -> Origin:
-        """Return `origin` with the premises attached.
+        """Return `origin` with the premises (the rows that must be unchanged) attached.
 
-        Below feature level 8, an entry can guard only one existing row.
+        Below feature level 8, a log entry can carry only one premise, and that row must exist.
         """
         if not self.premises:
             return origin

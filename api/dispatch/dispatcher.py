@@ -236,7 +236,8 @@ class Dispatcher(Struct, frozen=True):
         target: str,
         address: str,
     ) -> tuple[Mapping[str, str], NamespaceScope]:
-        """Authorise a request like `authorise`, but catch up with the leader before rejecting a read.
+        """Resolve the path's names and check the client's permission. Before rejecting a read, catch up with the leader
+        and check again.
 
         Raises `_AccessChanged` if the client's permissions are different after catching up.
         """
@@ -390,7 +391,9 @@ def authorise(
 
 
 def authorise_call(call: Call, names: NameResolver, path: Mapping[str, str]) -> None:
-    """Authorise `call` against its own state like `authorise`, and set its resolved path and permitted namespaces."""
+    """Check the client's permission against `call.committed_state`, and set the call's resolved path and permitted
+    namespaces. A refusal is written to the audit log.
+    """
     with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
         call.path, call.reach = _check_permission(call.committed_state, names, call.route, path)
 
@@ -411,7 +414,7 @@ def make_idempotent_write(
 def _check_permission(
     state: State, names: NameResolver, route: _AuthorisableRoute, path: Mapping[str, str]
 ) -> tuple[Mapping[str, str], NamespaceScope]:
-    """Do the same as `authorise`, but without writing to the audit log."""
+    """Resolve the names in `path` to row keys, and check the client's permission, without writing to the audit log."""
     place, identity = route.place, names.identity
     identity.require_second_factor(route.name)
     reach = identity.authorise(route.need)

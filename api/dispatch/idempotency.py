@@ -54,7 +54,7 @@ LEADER_WAIT_S = 2.0
 
 
 def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
-    """Return whether a request must run as a `IdempotentWrite`.
+    """Return whether a request must run as an `IdempotentWrite`.
 
     Until all nodes can store responses, only the state machine checks idempotency keys.
     """
@@ -186,7 +186,8 @@ class IdempotentWrite:
     async def _claim(self, claim: StoredResponse, abandoned: StoredResponse | None) -> bool:
         """Claim the key in the Raft log, and return whether the handler may run.
 
-        It may also run if the log is unavailable, because a request such as pruning images can repair that.
+        The handler may also run if the log is unavailable, because some requests repair the log: pruning images frees a
+        full disk.
         """
         if self._deps.cluster.leader_id is None and abandoned is None:
             return True

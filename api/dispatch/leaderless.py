@@ -96,7 +96,7 @@ async def is_dry_run(route: Route[Any], query: Query, read_body: Callable[[], Aw
 
 
 async def works_without_leader(services: Services, route: Route[Any], request: Request, address: str) -> bool:
-    """Return whether a request works without a leader although its route is not listed.
+    """Return whether a request works without a leader although its route is not among this module's leaderless routes.
 
     This applies to a dry run, to a retry whose result this node already has, and to a batch whose operations all work
     without a leader.

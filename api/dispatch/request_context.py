@@ -22,7 +22,9 @@ from consensus.store.tables import find_namespace
 
 OTHER_REQUEST = "the Idempotency-Key was used for another request"
 _ISSUE_CREDENTIALS = ("/auth/", "/cluster/token", "/cluster/join-tokens", "/batch")
-"""Path prefixes of routes whose responses may contain credentials, which could outlive the retry's own credentials."""
+"""Path prefixes of routes whose responses may contain credentials. Replaying such a response could give a retry
+credentials that outlive its own.
+"""
 _MANAGE_TENANT = RequiredPermission(Access.ADMIN, "apps:update")
 
 

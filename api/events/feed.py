@@ -157,7 +157,9 @@ class EventFeed:
         return [events] if isinstance(events, EventItem) else [self.item(event) for event in events]
 
     def take(self) -> list[Event] | EventItem:
-        """Like `ready`, but return the events unconverted. A gap in the history is returned as a single EventItem."""
+        """Return the next available events in their internal form. A gap in the history is returned as a single
+        EventItem.
+        """
         while True:
             news = self._fsm.events.read_after(self._position)
             if isinstance(news, EventGap):

@@ -103,7 +103,7 @@ class Push(Struct, frozen=True):
     before: str = ""
 
     def may_drop_watched_changes(self, pipeline: Pipeline) -> bool:
-        """Return whether a possible force push may affect the pipeline's watched paths by dropping earlier commits."""
+        """Return whether this may be a force push that drops earlier commits to the paths that the pipeline watches."""
         return self.may_be_forced and self.branch == pipeline.spec.branch and bool(pipeline.triggers.paths)
 
     def explain_not_triggering(self, pipeline: Pipeline) -> str:

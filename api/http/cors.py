@@ -36,7 +36,7 @@ def list_node_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
 
 
 def is_node_origin(origin: str, state: State, scope: Mapping[str, Any]) -> bool:
-    """Return whether `origin` is in `list_node_origins`, or is a node's API at a floating address."""
+    """Return whether `origin` is a node's API, at the node's own address or at a floating address."""
     if came_via_api_domain(scope):
         return False
     scheme, addresses = _get_scheme(scope), (None, *state.addresses)

@@ -6,7 +6,9 @@ from api.deps import ClusterView
 from api.http.errors import Unavailable
 
 CUT_OFF_AFTER_S = 5.0
-"""This is longer than an ordinary election, which should not end any stream."""
+"""How long a node must be without a leader to count as cut off. Longer than an ordinary election, which should not end
+any stream.
+"""
 _MIN_PAUSE_S = 0.5
 
 

@@ -22,9 +22,11 @@ ROUTES_IGNORING_IDEMPOTENCY_KEY = frozenset(
 )
 """Routes that ignore the Idempotency-Key: read-only queries sent by POST, and the build, which streams."""
 _RAFT_ONLY_PREFIXES = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
-"""Path prefixes of routes that only propose a command, but are not `replicated` since they build their own batch."""
+"""Path prefixes of routes whose only effect is one Raft command. They are not marked `replicated`, because they build
+their own batch.
+"""
 _ENDING_WITH_COMMIT = frozenset({"POST /cluster/reboot/cancel", "PUT /backups/policy"})
-"""Routes with external effects whose last action is to describe the state after their only Raft command."""
+"""Routes that have external effects, but commit only one Raft command and then just describe the resulting state."""
 
 
 class RouteSideEffects(Enum):

@@ -4,7 +4,7 @@
 (``shop/web``), or omit it.
 
 Rows that the client may not see are reported as missing, so that it cannot probe for names in other namespaces:
-`NameResolver.find` finds only visible rows, and the result of `NameResolver.key` does not depend on any other rows.
+`NameResolver.find` finds only visible rows, and the result of `NameResolver.key` never depends on hidden rows.
 """
 
 from __future__ import annotations
@@ -85,7 +85,9 @@ class NameResolver(Struct, frozen=True):
     after: State | None = None
 
     def sees(self, table: str) -> NamespaceScope:
-        """Return the namespaces where the client may read the rows of `table`, or perform the operation."""
+        """Return the namespaces in which the client may either read the rows of `table` or perform the request's
+        operation.
+        """
         return self.identity.reach(self.need) | self.identity.reach(get_read_permission(table))
 
     def find(self, state: State, table: str, reference: str) -> str | None:
@@ -184,7 +186,7 @@ class NameResolver(Struct, frozen=True):
     def _fallback_namespace(self) -> str:
         """The namespace to assume for a missing row if the client names none.
 
-        It is a namespace in which the client may perform the operation.
+        The client may perform the request's operation in that namespace.
         """
         allowed = self.identity.reach(self.need).namespaces or {DEFAULT}
         return DEFAULT if DEFAULT in allowed else min(allowed)

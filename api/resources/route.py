@@ -38,12 +38,12 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
         enveloped: False if the JSON is sent without the envelope.
         streams: the media types of the streams that the query can request instead.
         listing: set if the response is a list.
-        subject: the row that the ETag and If-Match refer to.
+        subject: the row that the route operates on, to which the ETag and If-Match refer.
         owner: the row whose namespace determines the permission, if that is not the subject.
         sifted: whether the handler itself filters out everything outside the namespaces that the caller may access
             (`Call.reach`).
-        of_state: whether the response depends only on the State, the query, the namespaces that the caller may access,
-            and the caller's permission to view environment variables, but not on the node.
+        of_state: whether the response is the same on every node. It may depend only on the State, the query, the
+            caller's namespaces, and the caller's permission to view environment variables.
         counted: False if the request itself does not count toward the user's rate limit, because its operations do.
         probe: whether monitors and load balancers poll it, which exempts it from all rate limits.
         upload: whether the body is streamed in chunks (`Call.pieces`) and may have any length.

@@ -64,7 +64,7 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
 def _find_later_restore(state: State, undone: Sequence[StackDeploy]) -> int:
     """Return the number of a restore that has already undone the `undone` deploys, or 0 if there is none.
 
-    The state from just before these deploys would then be newer than the current state.
+    After such a restore, the data from just before these deploys would be newer than the current data.
     """
     current = find_current_deploy(state, undone[0].stack)
     if current is None or current.number >= undone[0].number:

@@ -21,7 +21,8 @@ from consensus.store.state import State
 
 
 def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
-    """Return the last stable objects, to save instead of the live ones while a deploy is in progress or failed.
+    """Return the stack's last stable apps and jobs. They are saved instead of the live ones while a deploy is in
+    progress, or after it has failed.
 
     Returns None if the live objects can be saved.
     """
@@ -49,8 +50,8 @@ def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
 def add_deploy_state(state: State, contents: StackContents, objects: ReplacedObjects | None) -> StackContents:
     """Add the stack's current deploy and the state of its migrations to `contents`.
 
-    `objects` are the apps and jobs of the last successful deploy, if `contents` holds those instead of the live apps
-    and jobs.
+    `objects` is given if `contents` holds the apps and jobs of the last successful deploy instead of the live ones. It
+    then holds those apps and jobs.
     """
     stack = contents.namespace
     if (row := state.stack_states.get(stack)) is None:

@@ -64,7 +64,9 @@ def plan_host_path_restores(
 
 
 def keep_excluded(state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore]) -> tuple[VolumeRestore, ...]:
-    """Return `volumes`, set to keep the live files that the recovery point or the current backup settings exclude."""
+    """Return `volumes`, configured to preserve live files that are excluded from backups, either by the recovery point
+    or by the current backup settings.
+    """
     entries, planned = {each.name: each for each in point.volumes}, []
     for each in volumes:
         volume = find_volume(state, point.name, each.name)

@@ -23,7 +23,9 @@ def has_same_owner(state: State, point: RecoveryPoint) -> bool:
 def explain_ambiguous_point(
     point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]
 ) -> str:
-    """Explain why the user must choose between `point` and the stack's earlier data, or return "" if it is safe."""
+    """Explain why `point` is unsafe as the default, so that the user must choose between it and the stack's earlier
+    data. Return "" if it is safe.
+    """
     volumes = [contents.volumes[each.name] for each in point.volumes if not each.host_path]
     began_s = min((each.created_at_s for each in volumes), default=point.at_s)
     if any(each.restored_line for each in volumes) or point.at_s - began_s > FRESH_DEPLOY_WINDOW_S:

@@ -37,8 +37,8 @@ _ROUTES = {
 class SecretAndConfigPlan:
     """The plan for restoring secrets and config files, whose operations are in `changes`.
 
-    Each new version records its author's permission level, capped at both `rights` and the level of the saved version's
-    author.
+    Each new version records an author's permission level. That is the lower of `rights` and the level of the saved
+    version's author.
     """
 
     def __init__(self, keys: DecryptionDeps, state: State, contents: StackContents, rights: AuthorRights) -> None:

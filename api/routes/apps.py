@@ -200,7 +200,9 @@ async def start_app(call: Call) -> Response:
 
 
 async def _recover_replica_count(call: Call, app: App) -> int:
-    """Recover an app's replica count from before a stop that an earlier version did not record."""
+    """Work out the replica count that an app had before it was stopped, if an earlier Hivemind version did not record
+    that count.
+    """
     wanted = EventFilter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
     events = await list_all_stored_events(call.deps.replica, wanted, since=None)
     numbers = [int(event.data["previous_replicas"]) for event in reversed(events) if event.type == "app_scaled"]

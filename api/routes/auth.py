@@ -252,8 +252,8 @@ def may_view_key(context: ReadContext, key: ApiKey) -> bool:
     """Return whether the client may see and revoke `key`.
 
     Users see their own keys, and admins see all keys. A client that uses an API key sees that key and its descendants.
-    If that key has all its user's permissions, the client also sees the user's other keys, except its own ancestors and
-    keys that expire later than it does.
+    If that key has all its user's permissions, the client also sees the user's other keys. Even then, the key's
+    ancestors and keys that expire after it stay hidden.
     """
     identity = context.identity
     if key.created_by != identity.user_id and identity.access is not Access.ADMIN:

@@ -110,8 +110,8 @@ def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | Non
 def _needs_endpoint_check(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
     """Return whether nodes must verify the S3 endpoint's address, because a non-admin chose the location.
 
-    An admin who only suspends a member's schedule therefore does not approve its endpoint, and a member who only gives
-    an admin's schedule a new key does not break it.
+    What counts is who chose the location, not who last edited the schedule. An admin who only suspends a member's
+    schedule does not approve its endpoint. A member who only gives an admin's schedule a new key does not break it.
     """
     if given.endpoint is None or call.state.feature_level < GUARDED_SERVERS:
         return False

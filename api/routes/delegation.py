@@ -19,7 +19,9 @@ from consensus.encoding.timestamp import format_utc
 def find_excess_permission(
     needs: Iterable[RequiredPermission], identity: Identity, grant: Grant, *limits: Grant
 ) -> RequiredPermission | None:
-    """Return the first permission in `needs` that `grant`, capped by `limits`, allows but `identity` lacks."""
+    """Return the first permission in `needs` that the client `identity` lacks but would grant to someone else. The
+    granted permissions are those of `grant`, capped by `limits`.
+    """
     for need in needs:
         reach = grant.reach(need)
         for limit in limits:

@@ -24,8 +24,8 @@ async def warn_about_earlier_backups(
 ) -> str:
     """Return a warning if the schedule's target holds backups from another cluster or schedule, or else "".
 
-    The warning includes the command that restores the latest such backup. With `unless_like`, backups in the same data
-    lineage as that backup are ignored.
+    The warning includes the command that restores the latest such backup. If the backup `unless_like` is given, backups
+    from the same history of the data are ignored.
     """
     state, spec = call.deps.replica.state, schedule.spec
     volume, stored, failure = state.volumes[spec.volume], None, f"no response within {LISTING_TIMEOUT_S:g} s"

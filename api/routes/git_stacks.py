@@ -155,7 +155,7 @@ def _is_kept_by_rollback(row: StackDeploy) -> bool:
 async def _warn_about_variables(
     call: Call, pipeline: Pipeline, commit: Commit, number: int | None, *, has_advice: bool
 ) -> list[str]:
-    """Warn about the variables that the rollback does not restore, and if the commit is already deployed."""
+    """Warn about the variables that the rollback does not restore. Also warn if the commit is already deployed."""
     stack, running, warnings = pipeline.namespace, pipeline.running_commit, []
     rows = [
         row

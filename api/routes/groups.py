@@ -69,7 +69,8 @@ GROUP = ResourceType(
 
 
 async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
-    """Propose a group change if the client may grant its roles, and prefix a refusal with the invalid field.
+    """Propose a group change, after checking that the client may grant its roles. If the cluster refuses, the error
+    starts with the name of the invalid field.
 
     The state machine cannot add the field, because its responses are stored and must be identical in all versions.
     """

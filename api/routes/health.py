@@ -178,7 +178,9 @@ def _count_alerts(state: State, reach: NamespaceScope, severity: Severity) -> in
 
 
 def _make_leaderless_health(known: Components, state: State, cluster: ClusterView) -> Components:
-    """Return the component health that a node without a leader, whose state may be stale, can still observe."""
+    """Return the health of the nodes, containers and services, as far as a node without a leader can tell. Its state
+    may be stale.
+    """
     alive = {node_id for node_id, member in cluster.members().items() if member.state == "alive"} | {cluster.node_id}
     nodes = {cluster.node_id, *state.nodes}
     return Components(

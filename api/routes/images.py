@@ -141,8 +141,8 @@ async def _collect_from_nodes(
 ) -> tuple[list[tuple[str, T]], list[str]]:
     """Call `service` on one node or all, and return the (node ID, item) pairs and the nodes that did not respond.
 
-    Raises NodeUnreachable if nothing was found and a node did not respond, since an empty list could not report that
-    node.
+    Unresponsive nodes are reported inside the list's items. So if there are no items and a node did not respond, this
+    raises NodeUnreachable.
     """
     answers, problems = await call_nodes(state, nodes, node_id, service, None)
     found = [(node_id, each) for node_id, answer in answers.items() for each in answer]

@@ -130,7 +130,9 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
 
 
 def _find_unchanged_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
-    """Return the current owner if the request only changes node access and that owner is still valid."""
+    """Return the automation's current owner if it is to be kept, because the request changes only node access and that
+    owner is still valid.
+    """
     if known is None or body.owner is not None or body.node_power is None:
         return None
     return None if owners.find_owner_fault(call.state, delegate, known, call.now_s) else known.owner

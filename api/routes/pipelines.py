@@ -294,7 +294,9 @@ def _plan_variables_update(call: Call, known: Pipeline, body: PipelineBody) -> U
 
 
 def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
-    """Raise PermissionDenied if a stack's pipeline has a permission in its namespace that the caller lacks."""
+    """Raise PermissionDenied if the caller lacks a permission that the stack's pipeline has in the stack's
+    namespace.
+    """
     if pipeline.spec.stack_config is None or call.state.feature_level < OWNERS:
         return
     try:

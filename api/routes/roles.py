@@ -102,8 +102,8 @@ ROLE = ResourceType(
 def _warn_about_process_engine(call: Call, role: OwnRole) -> str:
     """Return a warning to append to the response message, or an empty string.
 
-    The warning applies to a role whose write access is limited to specific namespaces, if nodes use the process engine,
-    which runs apps as plain processes instead of containers.
+    There is a warning if the role may write only in specific namespaces, and some nodes use the process engine. That
+    engine runs apps as plain processes instead of containers.
     """
     scopes = (resolve_scope(call.state, each.scope) for each in role.permissions if each.verb != "read")
     note = explain_process_engine_limits(call.state, {namespace for scope in scopes for namespace in scope or ()})

@@ -145,7 +145,7 @@ async def _verify_both_factors(call: Call) -> Proof:
 
 
 async def _verify_code_and_audit(call: Call, factor: SecondFactor, code: str) -> Proof:
-    """Call `verify_code`, and record a wrong code in the audit log."""
+    """Verify a TOTP or recovery code, and record a wrong code in the audit log."""
     try:
         return await verify_code(call, factor, code)
     except PermissionDenied as error:

@@ -21,7 +21,8 @@ from runtime.container_access import NodeUnreachable
 from runtime.pipelines.logs import MAX_LOG_BYTES, READ_LOG, LogPart, LogRequest
 
 _OFFSET_AFTER_OPENING, _OFFSET_AFTER_CLOSING = 4 * MAX_LOG_BYTES, 4 * MAX_LOG_BYTES + 1
-"""Sentinel log offsets, returned after the generated opening lines and after the generated closing lines.
+"""Sentinel log offsets. One is returned after the lines that the API generates at the start of a log, and the other
+after those that it generates at the end.
 
 Lower offsets are positions in the pipeline run's log.
 """

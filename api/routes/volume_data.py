@@ -360,8 +360,9 @@ async def reset_volume(call: Call) -> Response:
 def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
     """Return the node on which to restore a volume's data.
 
-    This is normally the node that has the data. If there is no such node, or it is lost or has left, use the
-    `requested` node, or by default any suitable one. A different node may also be requested while the data is missing.
+    This is normally the node that has the data. If there is no such node, or it is lost or has left, the `requested`
+    node is used. Without a request, any suitable node is used. A different node may also be requested while the data is
+    missing.
 
     Raises InvalidRequest or Conflict if the requested node cannot be used.
     """

@@ -63,7 +63,8 @@ def strip_image_digests(spec: W) -> W:
 
 
 def add_spec_digests(pins: ResolvedDigests, spec: WorkloadSpec) -> ResolvedDigests:
-    """Return `pins` plus the digests of `spec`, so that the deploy's hooks are pinned to the same images.
+    """Return the resolved digests `pins` plus the digests of `spec`, so that the deploy's hooks use the same images as
+    `spec`.
 
     A migration hook must run the same version as its app.
     """

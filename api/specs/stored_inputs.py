@@ -39,5 +39,7 @@ def limit_to_author_permissions(call: Call, row: Versioned | None, namespace: st
 
 
 def find_permissions_to_record(call: Call) -> AuthorRights | None:
-    """Return the `author_rights` to record on a version that this request writes."""
+    """Return the permission level to record as the author's (`author_rights`) on a secret or config file version that
+    this request writes.
+    """
     return call.record_rights or call.author.rights if call.state.feature_level >= INPUT_AUTHORS else None

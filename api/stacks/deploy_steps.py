@@ -1,7 +1,7 @@
 """The steps of an atomic stack deploy that run after its submission: start, finish and roll back.
 
-The leader decides when each step is due. Each step is one batch of Raft commands that ends with a command conditional
-on the deploy's current version, so a superseded deploy changes nothing. All steps raise ApiError on failure.
+The leader decides when each step is due. Each step is one batch of Raft commands. Its last command fails unless the
+deploy's version is unchanged, so a superseded deploy changes nothing. All steps raise ApiError on failure.
 """
 
 from __future__ import annotations

@@ -187,9 +187,9 @@ def _extract_service(plan: DeployPlan, workload: str, service: str) -> AppSpec:
 def _copy_changed_shared_data(
     plan: DeployPlan, wanted: DesiredObjects, spec: AppSpec, warnings: list[str]
 ) -> tuple[DesiredObjects, AppSpec, list[_DataKey]]:
-    """Skip updates of secrets and config files that would restart services outside `wanted`.
+    """Avoid updating the secrets and config files whose change would restart services outside `wanted`.
 
-    `spec` mounts temporary copies with the new values instead.
+    Instead, the one-off container's `spec` is changed to mount temporary copies that hold the new values.
     """
     renewed = {(each.kind, each.name) for each in plan.changes if each.verb == "update"}
     contents = {"secrets": dict(wanted.secrets), "config_files": dict(wanted.configs)}

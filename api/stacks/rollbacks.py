@@ -190,7 +190,8 @@ class DeployRollback(Struct, frozen=True):
 async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
     """Plan a rollback to a deploy in the stack's history. Raises ApiError.
 
-    For `restores_added`, see `choose_settings`.
+    If `restores_added` is set, services that were added or removed through the stack's settings since that deploy are
+    also reverted.
     """
     state, stack = call.state, row.stack
     call.identity.authorise_in(VIEW_ENV, stack)
@@ -251,7 +252,8 @@ def mark_newer_objects_deleted(state: State, stack: str, recorded: ReplacedObjec
 
 
 def limit_to_mounted_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
-    """Limit the request to the permissions of the authors of secrets and configs that privileged services mount.
+    """Limit the request's permissions to those of the users who wrote the secrets and config files that privileged
+    services mount.
 
     Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
     """

@@ -1,4 +1,4 @@
-"""API views of containers. The API calls a task in the Raft state a container."""
+"""API views of containers. Each container in the API corresponds to a task in the Raft state."""
 
 from __future__ import annotations
 

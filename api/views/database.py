@@ -66,7 +66,7 @@ class MajorUpgradeView(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseItem(Struct, frozen=True, kw_only=True):
-    """A managed database, which is an app with `database` set.
+    """A managed database, which is an app whose spec has the `database` field set.
 
     Attributes:
         version: the major version of its data. Null until the server has run.

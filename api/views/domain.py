@@ -252,7 +252,7 @@ def _decide_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> Doma
 def _find_certificate_view(
     state: State, choice: CertificateIndex, domain: str, routed: DomainRoutes, now_s: float
 ) -> DomainCertificate | None:
-    """Return the certificate of the domain's first TLS route, which is the one that the proxy uses."""
+    """Return the certificate that the proxy uses for the domain: the certificate of the domain's first TLS route."""
     if routed:
         app, route = next(((app, route) for app, route in routed if route.tls != OFF), (None, None))
         if app is None or route is None:

@@ -86,7 +86,7 @@ class NodeFailureImpact:
 
     Args:
         voters: the IDs of the Raft voters.
-        homeless: for each app whose replicas would fit on no other node, the reason.
+        homeless: maps each app whose replicas would fit on no other node to the reason.
         find_copies: returns the replication status of a volume, or None if it is not replicated.
     """
 

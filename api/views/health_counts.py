@@ -20,8 +20,8 @@ from consensus.store.state import State
 Count = Literal["containers", "healthy", "unhealthy", "unchecked", "services", "answered", "silent"]
 """The name of a counter.
 
-A service counts as `answered` if it has a working replica or needs no replicas, and as `silent` if it has only failing
-replicas.
+The `answered` counter counts healthy services, which have a working replica or need no replicas. The `silent` counter
+counts services that have only failing replicas.
 """
 
 
@@ -42,8 +42,8 @@ class _CounterContribution(NamedTuple):
 class HealthCounts:
     """Health counters that are updated by diffing each State against the previous one.
 
-    Callers may pass `State` snapshots in any order, not only newer ones. Four tables of the previous State stay in
-    memory. Not thread-safe.
+    Callers may pass `State` snapshots in any order, not only newer ones. For the diff, four tables of the previous
+    State are kept in memory. Not thread-safe.
     """
 
     def __init__(self) -> None:
@@ -168,7 +168,9 @@ def _is_unhealthy(task: Task) -> bool:
 
 
 def _has_ended_badly(task: Task) -> bool:
-    """Return whether a container has terminated, other than by a final completion or a clean exit."""
+    """Return whether a container has terminated abnormally. Completing for good is normal, and so is a clean exit that
+    is followed by a restart.
+    """
     state = task.status.state
     return state.terminal and not (
         state is TaskState.COMPLETED and (task.status.final or task.status.is_restarting_cleanly)

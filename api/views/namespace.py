@@ -17,7 +17,7 @@ from consensus.store.state import State
 class NamespaceItem(Struct, frozen=True):
     """A namespace, with the numbers of its apps, jobs, services, volumes, secrets and config files.
 
-    Kinds that the client may not read in this namespace count as 0.
+    A count is 0 if the client may not read that resource type in this namespace.
     """
 
     name: str

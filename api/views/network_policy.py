@@ -15,8 +15,8 @@ class NetworkPolicyItem(Struct, frozen=True, kw_only=True):
     Attributes:
         containers: the containers that it currently selects.
         not_enforced_on: the nodes that do not fully enforce the policy. These are nodes with the condition
-            ``no_isolation``, and nodes without the overlay network, where it applies only to connections to published
-            ports. A node's `network` says why it has no overlay.
+            ``no_isolation``, and nodes without the overlay network. Without the overlay, the policy applies only to
+            connections to published ports. A node's `network` says why it has no overlay.
     """
 
     name: str

@@ -297,8 +297,8 @@ def _resources(node: Node, member: MemberView | None) -> NodeResources:
 
 VIEW_CONTAINERS = RequiredPermission(Access.VIEW, "containers:read")
 Members = Mapping[str, MemberView]
-"""The gossip members by node ID, as `ClusterView.members` returns them. Call it only once per response, because it
-copies the table.
+"""The gossip members by node ID, as `ClusterView.members` returns them. Call that method only once per response,
+because it copies the member table.
 """
 
 

@@ -21,8 +21,8 @@ time to listen.
 def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
     """Return a warning if no replica listens on the port in the service's PORT variable.
 
-    Nodes already report closed ports that domains route to. Nodes wait only briefly for the PORT variable's port,
-    because `web` may be a background worker.
+    If a domain routes to the port, the node already reports that it is closed. Otherwise the node waits only briefly
+    for the port to open, because the `web` service may be a background worker.
     """
     spec = app.spec
     if short(app.name) != "web" or STACK_LABEL not in spec.labels:

@@ -30,8 +30,8 @@ class ReplicationProgress(Struct, frozen=True):
     """The step that a volume is waiting for before it is replicated as configured.
 
     Attributes:
-        stage: `moving` into the storage pool, `syncing` a replica, `preparing` during the short steps before and after
-            a move or sync, `starting` its apps, or `blocked` if waiting will not help.
+        stage: `moving` (into the storage pool), `syncing` (a replica), `preparing` (the short steps before and after a
+            move or sync), `starting` (the volume's apps), or `blocked` (waiting will not help).
     """
 
     stage: Literal["preparing", "moving", "syncing", "starting", "blocked"]

@@ -153,9 +153,9 @@ def has_only_settings(state: State, stack: str) -> bool:
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
     """Return the apps of each stack, keyed by stack name.
 
-    A stack label counts only on apps in the namespace that it names. A stack can exist without apps: if it is deployed
-    from a git repository (for example, before its first deploy), if it has only jobs or only settings, or if its
-    adoption of a Compose project is in progress or has failed.
+    An app's stack label is ignored unless the app is in the namespace of the same name as the stack. A stack can exist
+    without apps: if it is deployed from a git repository (for example, before its first deploy), if it has only jobs or
+    only settings, or if its adoption of a Compose project is in progress or has failed.
     """
 
     def find(name: str) -> list[App] | None:

@@ -94,8 +94,8 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
     """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
-        entry: the ID of its history entry. `deploy` is the deploy's number, or null for a build that has submitted no
-            deploy.
+        entry: the ID of the failure's entry in the stack's history. `deploy` is the number of the failed deploy, or
+            null for a build that has submitted no deploy.
         service: null if no service is at fault.
         message: one sentence. `details` has further facts, such as a failed rollback.
         logs: the last lines of the container or build; null without the permission `logs:read`.
@@ -170,7 +170,8 @@ def find_alert_cause(state: State, alert: Alert) -> AlertCause | None:
 def is_failure_superseded(state: State, stack: str, entry: HistoryEntry) -> bool:
     """Return whether a newer problem has superseded the failure of `entry`.
 
-    That is the case if the deploy was rolled back and a service is down now, which that deploy does not explain.
+    That is the case if the deploy was rolled back and a service is down now. A deploy that was rolled back does not
+    explain such an outage.
     """
     apps = (state.apps[key] for key in state.get_indexed_keys(lookups.APPS_BY_STACK, stack))
     is_undone = entry.row.status is StackDeployStatus.ROLLED_BACK

@@ -136,10 +136,10 @@ def _describe_undeployed_commit(state: State, pipeline: Pipeline) -> Iterator[St
 
 
 def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
-    """Return when the running version last read the secrets that its variables refer to, or infinity if nothing runs.
+    """Return when the secrets that the stack's variables refer to were last read for the running version.
 
-    A settings-only deploy rereads them only if the stack's source still refers to them. A rollback uses the values of
-    its target deploy.
+    Returns infinity if nothing runs. A deploy that changes only settings rereads a secret only if the stack's stored
+    definition still refers to it. A rollback uses the values that its target deploy read.
     """
     stack, deployed = pipeline.namespace, pipeline.deployed
     if (current := find_current_deploy(state, stack)) is None or deployed is None:

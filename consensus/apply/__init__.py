@@ -455,7 +455,7 @@ def apply_command(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
 
 
 def apply_resolved(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
-    """Like `apply_command`, for a command whose names are already resolved to keys (see `naming`)."""
+    """Apply to `draft` a command whose names are already resolved to row keys (see `naming`)."""
     return get_handler(type(command))(draft, command)
 
 

@@ -91,9 +91,10 @@ def claim_for_container(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutc
 def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     """Register the engine volumes of an existing container, to be copied into managed anonymous volumes.
 
-    Each source gets a new volume, so that a copy never overwrites data. The new volume is assigned to the task's
-    replica slot, unless the slot already has a volume and the task is being removed or is on standby. If a replacement
-    replica has just started with an empty volume, that replica is replaced again.
+    Each source gets a new volume, so that a copy never overwrites data. The new volume is normally assigned to the
+    task's slot (its position in the app). A task that is being removed or is on standby does not displace a volume that
+    the slot already has. If a replacement replica has just started with an empty volume, it is replaced again, so that
+    it gets the copied data.
     """
     task = _find_task_on_node(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):

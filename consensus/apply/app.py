@@ -130,7 +130,7 @@ def check_priority_class(draft: Draft, spec: WorkloadSpec) -> Refusal | None:
 
 
 def _check_preemption_permission(draft: Draft, spec: WorkloadSpec, wanted: PriorityClass) -> Refusal | None:
-    """Return a refusal if a namespace-limited user chooses a class that could preempt other namespaces.
+    """Return a refusal if a namespace-limited user chooses a priority class that could preempt other namespaces.
 
     Tenants preempt only their own replicas, so their users may use every class.
     """
@@ -191,9 +191,9 @@ def check_scalable(app: App) -> Refusal | None:
 
 
 def check_replica_bounds(app: App, replicas: int) -> Refusal | None:
-    """Return a refusal if the replica count is outside the `autoscale` bounds, or above a limit of one.
+    """Return a refusal if the replica count is outside the `autoscale` bounds, or above one for a single-replica app.
 
-    A database, and an app that writes to an unshared volume, allow only one replica.
+    Databases, and apps that write to an unshared volume, are single-replica apps.
     """
     if app.spec.database is not None and replicas > 1:
         return conflict(f"replicas: expected 1 at most, got {replicas}: app {app.name!r} is a database")

@@ -91,7 +91,9 @@ def _reset_backup_results(draft: Draft) -> None:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """After a restore of the cluster, drop the original cluster's running and requested backups, and check results."""
+    """After a cluster restore, drop the original cluster's running backups, backup requests and repository check
+    results.
+    """
     for _, row in sorted(draft.state.stack_backups.items()):
         draft.put(replace(row, running=None, is_requested=False, last_check=None))
         _update_check_alerts(draft, row.stack)

@@ -27,7 +27,8 @@ _OCCUPYING_TABLES = frozenset({"apps", "jobs", "volumes", "tasks"})
 _MAX_STEM_LENGTH = 45
 _MAX_SKIPS = 14
 _PASS_VALIDITY_S = 90 * 86400.0
-"""For how long after a passed restore test an alert is raised if the stack fails to start in a later test.
+"""How long a passed restore test stays valid. Within this time, a test in which the stack fails to start raises an
+alert.
 
 Clones are isolated, so a stack that has come to need the internet never passes again. Its alert must not last forever.
 """
@@ -46,7 +47,7 @@ def create(draft: Draft, command: CreateClone) -> AnyOutcome:
 
 
 def track(draft: Draft) -> None:
-    """Delete the clones that a log entry has left empty, by deleting their objects or ending their restore."""
+    """Delete the clones that are empty after a log entry, because it deleted their objects or ended their restore."""
     if not draft.state.clones:
         return
     deleted = (

@@ -4,9 +4,10 @@ A *live* copy is the volume's current data on a node. A *kept* copy is former da
 undo. A *discarded* copy may be deleted by its node. A copy's *line* is the id of its data's history, which changes when
 the data is replaced.
 
-Nodes delete only discarded copies. A copy is discarded only when a user deletes the volume or the kept copy, after a
-move, or when a retention limit expires: for automatic snapshots, undo copies, and a former writer's copies whose data
-was fully replicated before a failover. `discard_staged` removes only the downloads of unfinished restores.
+Nodes delete only discarded copies. A copy is discarded in three cases only: a user deletes the volume or the kept copy,
+the volume has moved, or a retention limit expires. Retention limits apply to automatic snapshots, to undo copies, and
+to copies left behind by a failover if all their data had been replicated. `discard_staged` removes only the downloads
+of unfinished restores.
 """
 
 from __future__ import annotations

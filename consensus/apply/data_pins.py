@@ -40,7 +40,8 @@ def check_secrets_and_configs(draft: Draft, spec: WorkloadSpec) -> Refusal | Non
 def find_newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -> dict[str, int]:
     """Return the newest version of each secret and config file that `spec` mounts without naming a version.
 
-    Keys look like ``secrets/db-password``. Mounts with `on_change` set to none are included only if `by_user` is true.
+    Keys look like ``secrets/db-password``. Mounts with `on_change` set to none are included only if a user started the
+    deployment (`by_user`).
     """
     return {
         f"{table}/{mount.name}": getattr(state, table)[mount.name].version

@@ -111,7 +111,7 @@ def _begin(draft: Draft, deployment: Deployment) -> None:
 
 
 def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) -> TransferredPath:
-    """Give a new volume an empty copy on the node, which also makes the scheduler place the successor there."""
+    """Give a new volume an empty copy on the node, so that the scheduler also places the replacement replica there."""
     volume = draft.state.volumes[mount.name]
     if volume.node_id is None:
         bind_as_empty_volume(draft, volume, task)

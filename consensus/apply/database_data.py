@@ -48,7 +48,9 @@ from consensus.store import lookups
 from consensus.store.state import State
 
 _DRY_RUN_VALIDITY_S = 3600.0
-"""How long a successful dry run lets the next upgrade skip another trial load of all rows."""
+"""How long a successful upgrade dry run stays valid. Within this time, the real upgrade skips its trial load of all
+rows.
+"""
 
 
 def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:

@@ -1,6 +1,6 @@
-"""Records which user last changed where an owned object sends data, or which images it auto-deploys.
+"""Records which user last changed an automated object's destination: where it sends data, or which images it deploys.
 
-Owned objects, such as pipelines, backup schedules and alert receivers, act automatically with their owner's
+Automated objects, such as pipelines, backup schedules and alert receivers, act automatically with their owner's
 permissions. A user who changes such a destination becomes responsible for it, in addition to the owner.
 """
 

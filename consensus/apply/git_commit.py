@@ -72,7 +72,10 @@ def record_deployed_commit(draft: Draft, stack: str, current: CurrentDeploy) -> 
 def _compute_expected_fingerprints(
     state: State, stack: str, rendering: Rendering, before: DeployedCommit | None, present: Fingerprints
 ) -> Fingerprints:
-    """Return the fingerprints to expect after a settings change, such that manual changes still show as drift."""
+    """Return the object hashes that the stack should have after a settings change.
+
+    Objects that were changed manually must still differ from their hashes, so that they show as drift.
+    """
     old, since_s = (present, 0.0) if before is None else (before.objects, before.at_s)
     changed: dict[str, set[str]] = {}
     for row in list_deploys(state, stack):

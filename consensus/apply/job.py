@@ -91,8 +91,8 @@ def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = N
 def _make_run_revision(draft: Draft, job: Job) -> int:
     """Return the spec revision for a new run.
 
-    This is a new revision pinned to the newest secrets and config files if the job uses any, and otherwise the job's
-    own.
+    If the job uses secrets or config files, this is a new revision pinned to their newest versions. Otherwise it is the
+    job's current revision.
     """
     spec = draft.state.specs[job.name, job.revision]
     versions = find_newest_versions(draft.state, spec)

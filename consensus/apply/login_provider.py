@@ -67,7 +67,7 @@ def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
 def record_login(draft: Draft, command: RecordProviderLogin) -> AnyOutcome:
     """Record a login, and create or update the user according to the provider's mappings.
 
-    This succeeds even if no mapping matches, because a refusal would roll back the user's suspension.
+    This succeeds even if no mapping matches, which suspends the user. A refusal would discard that suspension.
     """
     provider = find_provider(draft.state, command.issuer)
     if provider is None:
@@ -127,7 +127,8 @@ def _create_user(draft: Draft, provider: LoginProvider, command: RecordProviderL
 def _sync_memberships(
     draft: Draft, account: ProviderUser, matched: Sequence[GroupMapping], *, governed: Sequence[GroupMapping]
 ) -> None:
-    """Grant the user the memberships in `matched`, and revoke the other memberships in `governed`.
+    """Give the user the group and tenant memberships in `matched`, and revoke the others that the provider controls
+    (`governed`).
 
     If nothing matched, the user is suspended. Losing any membership ends the user's sessions.
     """

@@ -43,7 +43,7 @@ class _Misplaced(Exception):
 def resolve_names(draft: Draft, command: commands.AnyCommand) -> commands.AnyCommand | Refusal:
     """Return `command` with its names resolved to row keys, or a refusal if a name is in the wrong namespace.
 
-    While the cluster may contain nodes without per-namespace names, each name is its own key.
+    While the cluster may contain nodes too old to support per-namespace names, each name is used as the key unchanged.
     """
     if draft.state.feature_level < NAMES_PER_NAMESPACE:
         return command

@@ -92,7 +92,9 @@ def _record_writer_as_owner(draft: Draft, origin: Origin, delegate: Delegate) ->
 
 
 def _find_privilege_grantor(state: State, origin: Origin) -> Person:
-    """Return the user whose node privileges a request used. For a pipeline run, that is whoever granted them."""
+    """Return the user whose privileged access to nodes a request used. For a pipeline run, that is the user who granted
+    the pipeline this access.
+    """
     run = state.pipeline_runs.get(origin.run_id)
     stack = None if run is None else find_delegate(state, "pipeline", run.pipeline)
     ownership = None if stack is None else owners.find_ownership(state, stack)
@@ -101,7 +103,9 @@ def _find_privilege_grantor(state: State, origin: Origin) -> Person:
 
 
 def finalize_node_privileges(draft: Draft, pipeline: Pipeline) -> None:
-    """After a successful run, keep a provisional grant of node privileges only if the deployed specs need it."""
+    """After a successful pipeline run, keep the pipeline's provisional privileged access to nodes only if the deployed
+    specs need it.
+    """
     row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None and row.node_power is not None and row.node_power.provisional:
         is_used = any(list_node_privileges(draft.state, spec) for spec in list_deployed_specs(draft.state, pipeline))

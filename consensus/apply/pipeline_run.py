@@ -208,7 +208,9 @@ def end_with_status(draft: Draft, run: PipelineRun, status: PipelineRunStatus, m
 
 
 def _is_history_entry(state: State, run: PipelineRun) -> bool:
-    """Return whether an ended run gets its own entry in a stack's history: a failed build without a deploy."""
+    """Return whether an ended run gets its own entry in a stack's history, which is so for a failed build without a
+    deploy.
+    """
     if state.feature_level < STACK_STATES or state.pipelines[run.pipeline].spec.stack_config is None:
         return False
     return is_failed_build(run) and all(row.source.run_id != run.id for row in list_deploys(state, run.namespace))
@@ -230,7 +232,10 @@ def redeploy_after_recovery(draft: Draft, row: Restore) -> None:
 
 
 def find_commit_deployed_since(state: State, pipeline: Pipeline, at_s: float) -> DeployedCommit | None:
-    """Return the commit that a run has deployed after `at_s`, unless the stack or its settings have changed since."""
+    """Return the commit that a pipeline run deployed after `at_s`.
+
+    Return None if the stack or its settings have changed since that deploy.
+    """
     good = [row for row in list_deploys(state, pipeline.namespace) if row.status is StackDeployStatus.SUCCEEDED]
     deployed = pipeline.deployed
     if deployed is None or not good or good[-1].source.commit != deployed.commit.hash:

@@ -1,8 +1,8 @@
 """Applies commands for preview environments: temporary copies of a stack for each pull request.
 
 By enabling previews, a user consents to the deletion of each preview's objects when it ends. To protect other data, a
-preview takes only an unused namespace, and empties it only while it still belongs to the tenant that the preview
-created.
+preview takes only an unused namespace, and creates its own tenant for it. The preview empties the namespace only if the
+namespace still belongs to that tenant.
 """
 
 from __future__ import annotations

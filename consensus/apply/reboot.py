@@ -149,9 +149,10 @@ def _find_reboot_at_position(draft: Draft, position: RebootPosition) -> RebootRu
 
 
 def _drain(draft: Draft, step: RebootStep) -> RebootStep:
-    """Drain the step's node, and record its recovery targets.
+    """Drain the node that is about to reboot, and record the cluster-wide numbers of serving replicas of its apps and
+    of complete copies of its volumes.
 
-    These are the numbers of app replicas and volume copies that must be reached again after the reboot.
+    These numbers must be reached again after the reboot.
     """
     state, before = draft.state, draft.state.nodes[step.node_id]
     apps = sorted({task.app for task in state.list_unfinished_tasks(before.id) if task.app in state.apps})

@@ -136,7 +136,7 @@ def _record_cloned_objects(draft: Draft, namespace: str) -> None:
 
 
 def _list_skipped_one_shots(row: Restore, wanted: StackContents) -> tuple[str, ...]:
-    """Return the one-shot services that need not run again after the restore.
+    """Return the one-shot services (those that run to completion) that need not run again after the restore.
 
     A one-shot that writes to a volume without restored data must run.
     """
@@ -177,8 +177,8 @@ def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestor
 def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) -> None:
     """Restore the stack's backup settings, if it has none.
 
-    Host paths are included only if this restore restored them, because a recovery point alone cannot approve their
-    backup.
+    A host path stays in the settings only if this restore also restored that path. Backing up a host path needs
+    approval, which the backup's contents alone cannot give.
     """
     restored = {each.path for each in row.paths if row.author is not None}
     include = tuple(each for each in wanted.backup_settings.include or () if split_node_and_path(each)[1] in restored)

@@ -278,7 +278,8 @@ def _can_reuse_standby(draft: Draft, app: App, deployment: Deployment, spec: App
 def _retire_broken_replicas(draft: Draft, app: App, revision: int) -> int:
     """Remove the failing replicas of `revision` that are not serving, so that they are replaced.
 
-    Return how many others have failed before but are serving. The deployment must not count those as its own failures.
+    Return the number of replicas that have failed before but are serving now. The deployment must not count those as
+    its own failures.
     """
     failing = [task for task in draft.state.list_app_tasks(app.name) if task.revision == revision and task.failing]
     for task in failing:

@@ -108,7 +108,10 @@ def _check_port_conflict(draft: Draft, service: Service) -> Refusal | None:
 
 
 def _check_endpoint_ports(service: Service) -> Refusal | None:
-    """Return a refusal if an external endpoint has no port, while the target port is a name that only apps define."""
+    """Return a refusal if an external endpoint has no port and the service's target port is a name.
+
+    Only apps define port names, so such an endpoint cannot resolve it.
+    """
     name = next((port.target for port in service.ports if isinstance(port.target, str)), None)
     for i, endpoint in enumerate(service.endpoints if name else ()):
         if endpoint.port is None:

@@ -145,7 +145,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
 def _make_recovery_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) -> DeployPoint:
     """Return the recovery point (pre-deploy snapshot record) for the deploy `row`.
 
-    If an earlier deploy is still in progress, its migration finishes first, so the point describes that deploy.
+    If an earlier deploy is still in progress, the recovery point describes that deploy's versions, because its
+    migration finishes before the snapshots are taken.
     """
     point = deploy_point.make_recovery_point(capture_last_working_members(draft.before, row.stack), row.objects)
     if draft.state.feature_level < STACK_STATES:
@@ -216,7 +217,9 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
 
 
 def _rebase_onto_restore(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
-    """Return a queued deploy rebased onto the restored stack, instead of the state that it was submitted for."""
+    """Return a queued deploy, adjusted to start from the restored stack instead of the stack as it was at
+    submission.
+    """
     down = (
         short(app.name) for app in list_stack_members(draft.before, "apps", row.stack) if is_down(draft.before, app)
     )
@@ -307,7 +310,10 @@ def _list_apps_pending_deletion(state: State, row: StackDeploy) -> list[App]:
 
 
 def _mark_new_versions_seen(draft: Draft, apps: Iterable[App]) -> None:
-    """Mark a deploy's new secret and config versions as seen, so that the leader does not give them to old code."""
+    """Mark a deploy's new secret and config versions as already handled by these apps.
+
+    Otherwise the leader would roll the new versions out to the apps' old code.
+    """
     for app in apps:
         stored = (
             find_newest_versions(draft.state, app.spec).items() - find_newest_versions(draft.before, app.spec).items()
@@ -317,7 +323,7 @@ def _mark_new_versions_seen(draft: Draft, apps: Iterable[App]) -> None:
 
 
 def _mark_restored_versions_seen(draft: Draft, stack: str) -> None:
-    """Mark the secret versions that a rollback stores again as seen.
+    """Mark the secret versions that a rollback stores again as already handled by the apps.
 
     This keeps apps that already have those values from restarting.
     """

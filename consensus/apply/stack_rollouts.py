@@ -109,8 +109,8 @@ def _has_revived_down_app(state: State, row: StackDeploy, change: ObjectChange) 
 def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
     """Return whether a rollout can be aborted.
 
-    It cannot once it is promoted, or once its pre hook or a one-shot replica has started, because those must finish. A
-    rollout whose migration is on a lost node can always be aborted.
+    A promoted rollout cannot be aborted. Neither can a rollout whose pre hook or one-shot replica has started, because
+    those must finish. A rollout whose migration is on a lost node can always be aborted.
     """
     if find_lost_node(state, app) is not None:
         return True

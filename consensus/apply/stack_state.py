@@ -1,4 +1,4 @@
-"""Maintains each stack's `StackState` row, which records its current deploy and its pre-deploy baseline.
+"""Maintains each stack's `StackState` row, which records its current deploy and its specs from before that deploy.
 
 The current deploy changes in the same log entry that decides a deploy's or a restore's result.
 """
@@ -54,7 +54,9 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
 
 
 def record_baseline(draft: Draft, stack: str) -> None:
-    """Save the stack's state from before this entry, which submits or starts a deploy, as its baseline."""
+    """Save the stack's specs from before this log entry, which submits or starts a deploy, as the stack's
+    `baseline`.
+    """
     if (before := draft.before).feature_level >= STACK_STATES:
         started, completed = map_running_revisions(before, stack), map_completed_revisions(before, stack)
         update(draft, stack, baseline=capture_stable_members(before, stack), started=started, completed=completed)

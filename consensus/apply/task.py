@@ -209,7 +209,8 @@ def release(draft: Draft, task: Task) -> None:
 def retire(draft: Draft, task: Task) -> None:
     """Mark a task for removal by its node's agent.
 
-    If no agent can remove it, delete the task immediately, unless its successor must wait for it to end.
+    If no agent can remove the task, delete its record immediately. The record stays if the task's replacement must wait
+    for it to end.
     """
     node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
     if node is None or not (node.has_live_tasks or must_wait_for_lost_node(draft.state, task)):

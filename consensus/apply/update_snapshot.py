@@ -32,7 +32,9 @@ _MAX_STEM_LENGTH = 45
 
 
 def list_volumes_to_snapshot(state: State, app: App, specs: Iterable[AppSpec]) -> list[Volume]:
-    """Return the volumes to snapshot when `app` is updated to `specs`: written volumes in a storage pool."""
+    """Return the volumes to snapshot when `app` is updated to `specs`: those that it writes to and that are in a
+    storage pool.
+    """
     if not state.storage_pools or not get_snapshot_limit(state):
         return []
     return [volume for volume in list_written_volumes(state, app.name, specs) if is_in_pool(state, volume.name)]
@@ -107,9 +109,9 @@ def _generate_snapshot_name(draft: Draft, volume: Volume) -> str:
 
 
 def extend_pending_snapshot(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
-    """Make `revisions` also wait for a snapshot that is still due for the app's current revision.
+    """Make containers of `revisions` also wait for a snapshot that was requested for the app's current revision.
 
-    A snapshot can still be due if the app is stopped, for example.
+    Such a snapshot may not have been taken yet if the app is stopped, for example.
     """
     extended = [
         replace(each, due_for=(app.revision, *revisions))
@@ -174,9 +176,9 @@ def _list_expired_snapshots(state: State, volume: str, new: UpdateSnapshot) -> l
 def forget_volume(draft: Draft, volume: Volume) -> None:
     """Update the snapshot records before a user deletes a volume or a snapshot.
 
-    A volume's automatic snapshots are deleted with it, unless its data is unreachable, in which case the snapshots are
-    retained along with that data. Snapshots that are in use become ordinary snapshots, so that they count against
-    quotas when their use ends.
+    A volume's automatic snapshots are deleted with it. If the volume's data is unreachable, the data and the snapshots
+    are retained instead. Snapshots that are in use become ordinary snapshots, so that they count against quotas when
+    their use ends.
     """
     if volume.is_automatic_snapshot:
         _remove_snapshot_record(draft, volume)

@@ -83,8 +83,9 @@ STANDARD = {
 }
 """Maps phrases of version 0.6.0 to the phrases that replace them from feature level `STANDARD_TERMS` on.
 
-The source code keeps the older phrases, because messages also quote errors from nodes. Replacing in the other direction
-would alter those quotations while the cluster still has older nodes, which do no replacing.
+The source code uses the old phrases, and this table translates them to the new ones. The reverse would be unsafe,
+because messages also quote errors from nodes: during an upgrade, new nodes would rewrite those quotations and old nodes
+would not.
 """
 
 

@@ -9,7 +9,8 @@ from consensus.model.database import DataFacts, ServerImage
 
 
 class RestoreDatabase(Command, frozen=True, kw_only=True):
-    """Make the copy `engine_name` the database's data, and restart the app. The current data is kept for undo.
+    """Make the volume copy `engine_name` the database's live data, and restart the app. The current data is kept for
+    undo.
 
     Attributes:
         cause: the reason for the restore, which is stored with the old data (see `Undo`).
@@ -56,7 +57,8 @@ class ForgetDatabase(Command, frozen=True):
 
 
 class OpenWalStream(Command, frozen=True):
-    """Replace the database's WAL stream with one to the mirror on `node_id`, or with none if that is "".
+    """Point the stream of the database's write-ahead log (WAL) at the mirror on `node_id`, replacing the previous
+    stream. An empty `node_id` stops streaming.
 
     Only after this command may the database server commit without waiting for the previous mirror. The command is
     therefore rejected once `writer`, the server's node, counts as lost.
@@ -99,10 +101,11 @@ class PassUpgradeCheck(Command, frozen=True):
 
 
 class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
-    """Record that the copy `engine_name` holds the converted data of the live copy `source`.
+    """Record that the volume copy `engine_name` holds the data of the live copy `source`, converted to the new major
+    version.
 
-    `mount_path` is where the volume is mounted. With `control_digest` (see `FirstStart`), the upgrade of a running app
-    stays in the state `starting` until `CompleteMajorUpgrade`.
+    `mount_path` is where the volume is mounted. If `control_digest` is set (see `FirstStart`) and the app is running,
+    the upgrade stays in the state `starting` until `CompleteMajorUpgrade`.
     """
 
     app: str

@@ -11,8 +11,8 @@ class ClaimRequest(Command, frozen=True):
 
     `row` is either a claim, which marks a request in progress, or the response of a request that needed no command.
 
-    Rejected if the key already has a row other than `abandoned`. A response is also rejected if a command was committed
-    with the key.
+    Rejected if the key already has a row, unless that row is the one given in `abandoned`. A response is also rejected
+    if a command was committed with the key.
     """
 
     row: StoredResponse

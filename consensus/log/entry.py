@@ -77,7 +77,7 @@ def encode(entry: Entry) -> list[bytes]:
 
 
 def encode_checked(entry: Entry) -> list[bytes]:
-    """Like `encode`, but also verify that the entry can be decoded.
+    """Encode `entry` as one or more log entries, and verify that they can be decoded.
 
     An undecodable entry would stop the state machines of all nodes. Structs validate their types and bounds only when
     they are decoded, so a command can be constructed with any value.

@@ -288,7 +288,7 @@ UDP_ALERTS = 8
 RESTIC_FORMAT = 7
 """From this level on, backups store volumes and dumps in restic's format.
 
-Restores from them can resume, and can salvage damaged backups.
+A restore from such a backup can be resumed, and can salvage data if the backup is damaged.
 """
 NAMES_PER_NAMESPACE = 3
 """From this level on, names are unique per namespace instead of cluster-wide.
@@ -306,7 +306,7 @@ REPEATED_ROLLBACKS = 3
 ROLLBACK_SHARES = 8
 """From this level on, a rollback records the serving replicas, to limit traffic to the failed revision."""
 STACK_INTENT = 8
-"""From this level on, a stack's settings determine its alerts and history.
+"""From this level on, a stack's alerts and history are derived from its stored settings.
 
 A fixed rule also resolves conflicting changes to those settings.
 """
@@ -385,10 +385,11 @@ SUBMITTED_BUILDS = 6
 GROWING_PROTECTION = 6
 """From this level on, a volume policy records whether its number of copies was chosen automatically.
 
-The leader adds volume replicas to such volumes.
+If so, the leader may add mirrors (copies on other nodes) to the volume.
 """
 COMPARED_FAILOVERS = 6
-"""From this level on, a volume's former writer compares its data with the replica that took over.
+"""From this level on, after a volume failover, the node that used to write the volume compares its data with the copy
+that took over.
 
 The stack gets one alert with the result.
 """
@@ -439,7 +440,9 @@ restore, restarts the apps that depend on it.
 ADAPTED_TEMPLATES = 6
 """From this level on, a stack from a template records its remapped ports, corrected mounts and pool."""
 RECOVERY_ADVICE = 6
-"""From this level on, the state records how far lagging WAL archives reach, for advice after data loss."""
+"""From this level on, the state records up to which time each lagging WAL archive is complete, for advice after data
+loss.
+"""
 BACKUP_POLICY = 6
 """From this level on, a single policy can back up all stacks into a repository."""
 ROLLED_BACK_IMAGES = 6
@@ -474,7 +477,7 @@ STRIPPED_PREFIXES = 6
 ROUTE_RULES = 6
 """From this level on, a route can have headers, CORS, a rate limit, and redirect and rewrite patterns."""
 OBSERVED_DATABASES = 6
-"""From this level on, a database's synchronous standby confirmation ends when its replica ends.
+"""From this level on, a database's standby no longer counts as synchronous once the database's container ends.
 
 A failover also records whether it was lossless.
 """
@@ -521,9 +524,9 @@ Such replicas also keep their hostname.
 STANDARD_TERMS = 7
 """From this level on, refusals and stored alerts use the `STANDARD` wording in consensus/apply/wording.py."""
 ANNOUNCED_SERVERS = 7
-"""From this level on, a node stops synchronous WAL confirmation before it starts another database server.
+"""From this level on, a node marks a database's standby as no longer synchronous before it starts a new server.
 
-So the command that places the server on a node no longer has to stop that confirmation.
+So the command that places the server on a node no longer has to do that.
 """
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
@@ -551,7 +554,9 @@ DATABASE_PASSWORDS = 8
 A rollback never returns to an older password.
 """
 ONE_VARIABLE_STORE = 8
-"""From this level on, a Git stack's variables are stored only in its settings, and its pipeline mirrors them."""
+"""From this level on, a Git stack's variables are stored only in its settings, and its pipeline shows a copy of
+them.
+"""
 FIELD_SETTINGS = 8
 """From this level on, a stack's settings can set any service field, and define services that extend others.
 

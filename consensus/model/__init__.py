@@ -64,7 +64,7 @@ certificate.py       certificates of domains; domain_settings.py: settings of do
 added_database.py    naming conventions of added databases, which users add through a stack's settings
 database_logins.py   the address, account and URL with which clients log in to an added database
 database_variables.py  the variables that added databases define, and `${NAME}` expansion in settings
-database_settings.py the images of the databases that are added to stacks
+database_settings.py  the images of the databases that are added to stacks
 secret.py            secrets; config_file.py: config files; versions.py: their versions
 tls_settings.py      the CAs that the cluster trusts for outgoing connections
 secret_references.py  placeholders for secret values in a spec

@@ -95,8 +95,8 @@ class AdoptedProject(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of one adoption.
 
-    `copied_bytes` of approximately `total_bytes` have been copied. If `project` is None, the project has the same name
-    as the stack.
+    `copied_bytes` is the amount of data copied so far, and `total_bytes` is the estimated total. If `project` is None,
+    the project has the same name as the stack.
     """
 
     node_id: str

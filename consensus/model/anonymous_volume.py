@@ -79,8 +79,8 @@ class VolumeAdoption(Struct, frozen=True):
     Containers from versions before feature level 4 have such volumes. The node `node_id` copies the data once the
     container is gone, and then deletes this row. Until then, no new container mounts `volume`.
 
-    `line` identifies the volume's initial, empty data (the lineage id of its `LiveCopy`). If the volume's id differs, a
-    user has since given the volume other data.
+    `line` is the lineage id that the volume's `LiveCopy` had while the volume was still empty. If the lineage id has
+    changed, a user has since given the volume other data.
     """
 
     volume: str
@@ -123,7 +123,8 @@ def list_anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = 
 def list_container_anonymous_paths(
     spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()
 ) -> list[str]:
-    """Like `list_anonymous_paths`, for a container of ``upgrade_legacy_volumes(spec)``.
+    """Return the paths at which `container` gets anonymous volumes. The container must come from a spec that
+    `upgrade_legacy_volumes` has already converted.
 
     Use this when looping over all containers.
     """
@@ -142,7 +143,7 @@ def add_anonymous_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> App
 
 
 def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
-    """Return `container`, whose name is `name`, with its share of `mounts` added as single-writer volumes.
+    """Return `container` with those of `mounts` that belong to the container `name` added as single-writer volumes.
 
     They replace any other mounts at the same paths.
     """

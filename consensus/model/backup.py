@@ -128,12 +128,14 @@ class Dump(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
 
 class DumpApproval(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The access that a dump's commands are allowed, based on the permissions of the user who wrote them.
+    """What a dump's shell commands may access. This is recorded from the permissions of the user who wrote the
+    commands.
 
     Attributes:
-        powers: the app's host access at that time (`list_node_privileges`), if the user had permission to manage nodes.
-        confined: whether the user could run commands only in some namespaces. Such commands may not run on every node
-            that uses the process engine, which does not isolate them.
+        powers: the host access (`list_node_privileges`) that the app had when the commands were written. Set only if
+            the user had permission to manage nodes.
+        confined: whether the user could run commands only in some namespaces. If so, only some of the nodes that use
+            the process engine may run the commands, because that engine does not isolate them.
     """
 
     powers: list[str] = field(default_factory=list)
@@ -171,7 +173,8 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
     """A backup schedule's settings as the cluster stores them.
 
     `passphrase_sealed` is the passphrase that encrypts the backups. It is encrypted itself, and only members can
-    decrypt it. None: backups are not encrypted. Without a `dump`, the backups are archives of the volume's files.
+    decrypt it. If it is None, backups are not encrypted. Without a `dump`, the backups are archives of the volume's
+    files.
     """
 
     target: Target

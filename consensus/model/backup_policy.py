@@ -195,8 +195,8 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
     """A finished stack backup.
 
-    `postdated_s` lists the creation times of backed-up volumes that are later than the end of the backup because a
-    clock was wrong.
+    `postdated_s` is for volumes that, because of a wrong clock, appear to have been created after the backup ended. It
+    lists their creation times.
     """
 
     ended_at_s: float

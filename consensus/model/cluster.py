@@ -11,7 +11,9 @@ REHEARSAL = "this cluster is a restore rehearsal"
 
 
 class CaLink(Struct, frozen=True, kw_only=True):
-    """A previous CA and its cross-certificate for the next CA, so that its clients also trust the next CA."""
+    """A previous CA, with the cross-certificate that it signed for the next CA. Clients that trust the previous CA
+    therefore also trust the next one.
+    """
 
     earlier_pem: bytes
     cross_pem: bytes

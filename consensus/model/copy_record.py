@@ -129,7 +129,7 @@ class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
         expires: whether the copy is deleted after `volumes.undo_s`. A copy whose data no user had a chance to inspect
             does not expire.
         is_sync: whether the operation synchronized a project folder into the volume during a deploy. Such syncs are
-            frequent, so their undo copies evict only other sync copies.
+            frequent, so a new undo copy from a sync displaces only the undo copies of earlier syncs.
         is_partial: whether the copy has only the files that the operation changed. It never becomes a volume's data.
     """
 
@@ -141,7 +141,7 @@ class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Comparison(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The differences, as file counts, between a former writer's data and the replica that took over.
+    """The number of files that differ between a former writer node's data and the replica that took over in a failover.
 
     Attributes:
         missing: the number of files that only the former writer has.
@@ -164,7 +164,7 @@ class FailoverBase(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The state of the data at a failover, against which the former writer's retained copy is compared.
 
     Attributes:
-        key, snapshot: identify the promoted snapshot among the former writer's replication rounds.
+        key, snapshot: identify the replicated snapshot that the new writer started from.
         line: the `LiveCopy.line` of the volume after the failover.
         databases: the data directories of the databases that lost no acknowledged commit. They are not compared.
         kept_responses: whether the promoted mirror had every write that was acknowledged on a route with

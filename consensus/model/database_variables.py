@@ -10,7 +10,8 @@ from consensus.model.database_logins import LOGINS, Engine, format_password_refe
 
 DATABASE_PREFIX = "HIVEMIND_DB_"
 FALLBACK_PREFIX = f"{DATABASE_PREFIX}_"
-"""The prefix for storing a database URL as a fallback for its client variable, such as ``DATABASE_URL``.
+"""The name prefix under which a database's URL is stored as a fallback value for the variable that clients read, such
+as ``DATABASE_URL``.
 
 A stack's files may use that variable for another database, so the URL fills only references that have no value and no
 default.

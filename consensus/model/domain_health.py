@@ -11,8 +11,8 @@ class Trouble(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         app: the key of the route's app.
         reason: the observation, such as ``37 of 40 requests got a status 5xx``.
-        is_lasting: whether the problem has lasted long enough to report to users. Until then, the problem only keeps
-            the deployments listed below from completing.
+        is_lasting: whether the problem has lasted long enough to report to users. Until then, its only effect is that
+            the deployments in `deployments` cannot complete.
         deployments: the IDs of the deployments whose new replicas had just replaced working ones when the problem
             began.
     """

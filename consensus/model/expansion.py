@@ -24,7 +24,9 @@ MAX_RESPONSE_BYTES = 32 * 1024 * 1024
 MAX_VALUES = 1_000_000
 MAX_REQUEST_BYTES = 6 * MAX_BYTES
 MAX_REQUEST_VALUES = 6 * MAX_VALUES
-"""The per-request limits are higher because a document counts at each stage: template, compose project, specs."""
+"""The per-request limits are higher than the per-document limits, because one document is counted at each stage of its
+processing: as a template, as a compose project and as specs.
+"""
 MAX_DEPTH = 100
 """The maximum nesting depth. The deepest real documents, Kubernetes CRD schemas, have about 50 levels."""
 

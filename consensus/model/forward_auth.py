@@ -48,8 +48,8 @@ class AuthServer(Struct, frozen=True, kw_only=True):
     def is_service(self) -> bool:
         """Whether `host` names a service, and not a domain.
 
-        This depends only on the URL, not on the cluster state. Otherwise a new domain could take the place of a
-        service, or the other way round.
+        This depends only on the URL, not on the cluster state. Otherwise adding a domain or a service with that name
+        would change which server the URL refers to.
         """
         if self.host == OWN_HOST:
             return False

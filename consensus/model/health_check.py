@@ -153,7 +153,7 @@ class LifecycleAction(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout: Duration | None = None
 
     def problems(self, *, has_tcp_port: bool) -> Iterator[tuple[str, str]]:
-        """Yield the validation errors, as `HealthCheck.problems` does."""
+        """Yield the validation errors that the types cannot catch, as (field path, message)."""
         if (self.command is None) is (self.http is None):
             given = "none of them" if self.command is None else "both"
             yield "", f"expected one of command and http, got {given}"

@@ -71,7 +71,8 @@ class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
     def for_exact_path(self, path: str) -> Redirect:
         """Return the redirect for an `exact` route at `path`, with `path` appended to `to` if `keep_path` is set.
 
-        Otherwise an exact route would not append the request's path to a target that already has a path.
+        This is needed because an exact route does not append the request's path to a target URL that already has a
+        path.
         """
         return replace(self, to=self.to.rstrip("/") + path) if self.keep_path else self
 

@@ -20,7 +20,8 @@ NetworkName = Annotated[str, Meta(pattern=r"^[a-zA-Z0-9][a-zA-Z0-9_.-]*$", max_l
 class Isolation(Struct, frozen=True):
     """A container's network policy: which containers it may connect to, and which may connect to it.
 
-    Container A may connect to container B if A's `joins` and B's `admits` have a group in common.
+    `joins` are the groups that the container belongs to. Container A may connect to container B if B's `admits`
+    contains one of A's groups.
 
     Attributes:
         admits: the groups that may connect to the container; None to accept all connections.

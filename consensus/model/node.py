@@ -164,8 +164,8 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def has_host_path(self, path: str, *, unless_known: bool) -> bool:
         """Return whether a host path exists on the node.
 
-        If the node has not checked the path yet, return `unless_known`, or True if the node already tracks the maximum
-        number of paths.
+        For a path that the node has not checked yet, the result is `unless_known`. If the node already tracks the
+        maximum number of paths, an unchecked path is assumed to exist.
         """
         return self.host_paths.get(path, unless_known or len(self.host_paths) >= MAX_HOST_PATHS)
 

@@ -21,8 +21,8 @@ OWNED_TABLES: Mapping[DelegateKind, str] = {
 }
 """Maps each kind of owned object to the table that stores it."""
 AuthorRights = Literal["nodes", "cluster", "namespaces"]
-"""The permission level of an object's author: may also change nodes, may change apps in all namespaces, or is limited
-to some namespaces.
+"""The permission level of an object's author. `nodes` may also change nodes, `cluster` may change apps in all
+namespaces, and `namespaces` is limited to some namespaces.
 """
 
 
@@ -35,8 +35,8 @@ class Person(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         key_id: the API key that limits the user's permissions, or "". Only stacks deployed from git record a key,
-            because a later commit can request more than the key was checked for at setup. Other objects, such as
-            backups, must keep working when a key is rotated.
+            because a later commit may need permissions that were not checked when the stack was set up. Other objects,
+            such as backups, record none, because they must keep working when a key is rotated.
     """
 
     user_id: str
@@ -62,8 +62,8 @@ class Ownership(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         key: the key of the object's row; for an export, its section of the settings.
         owner: None if that user was deleted.
-        chosen_by: for each destination field (see `map_destinations`) that was set by a user other than the owner, that
-            user's id; "" if the user was deleted.
+        chosen_by: maps a destination field (see `map_destinations`) to the id of the user who set it, or to "" if that
+            user was deleted. Fields that the owner set are omitted.
     """
 
     kind: DelegateKind

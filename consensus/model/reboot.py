@@ -24,8 +24,9 @@ class RebootStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
             the writer's.
         addresses: the floating addresses that the node was eligible to hold before the drain.
         boot: the machine's boot id before the reboot. The machine ignores a reboot request if its boot id differs.
-        remaining: the `started_at_s` of each task that stayed on the node. Until that time changes, the task's status
-            is from before the reboot. `restart_count` cannot be used for this, because a reboot does not change it.
+        remaining: the `started_at_s` that each task staying on the node had before the reboot. While a task still
+            reports that value, its status predates the reboot. `restart_count` cannot be used for this, because a
+            reboot does not change it.
     """
 
     node_id: str

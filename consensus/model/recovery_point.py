@@ -21,7 +21,7 @@ OBJECT_NAME = r"[A-Za-z0-9][A-Za-z0-9._:+-]{0,199}"
 SNAPSHOT_PREFIX = "restic/"
 """The name prefix of data that is stored as a restic snapshot.
 
-Version 0.6.0 rejects a manifest with such a name, and therefore deletes no old backups.
+Version 0.6.0 rejects a manifest with such a name. That is safe, because it then deletes no old backups.
 """
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _MAX_LISTED_POINTS = 5
@@ -32,8 +32,11 @@ _Periods = Annotated[int, Meta(ge=0, le=10_000)]
 Consistency = Literal["snapshot", "frozen", "dump", "stopped", "live"]
 """How a volume was read for a backup.
 
-The values mean: from a snapshot; with a final pass while its writers were frozen; with its database's dump command;
-while it was not in use; or while it was being written, which guarantees no consistency.
+- `snapshot`: from a snapshot.
+- `frozen`: with a final pass while its writers were frozen.
+- `dump`: with its database's dump command.
+- `stopped`: while it was not in use.
+- `live`: while it was being written, which guarantees no consistency.
 """
 
 

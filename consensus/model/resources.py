@@ -66,7 +66,8 @@ class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 def sum_resources(containers: Sequence[Resources]) -> Resources:
     """Return the sum of each request and limit. If any container has no limit, the result has none.
 
-    Memory sums are capped at the maximum size, which no node has, because earlier versions stored specs that exceed it.
+    Memory sums are capped at the maximum valid size, because earlier versions stored specs whose sum exceeds it. No
+    node has that much memory anyway.
     """
     return Resources(
         cpu=sum(each.cpu for each in containers),

@@ -68,8 +68,8 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of restoring one volume. `name` is the volume's name without its namespace.
 
     Attributes:
-        source: where the data comes from: the recovery point's archive or dump, the local volume `origin`, the retained
-            older copy `origin`, or nowhere for an empty volume.
+        source: where the data comes from: the recovery point's archive or dump, a local volume, a retained older copy,
+            or nowhere for an empty volume. `origin` names the local volume or the retained copy.
         app: the database that loads the dump, or whose WAL is replayed.
         replays_wal: whether a database also gets the commits that were archived after the recovery point.
         node_id: the destination node; "" until the leader has chosen one.
@@ -117,7 +117,8 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         token: the unique part of the names of the folders that hold the download and the previous contents.
         origin: for an undo, the `token` of the restore whose previous contents are put back.
-        keeps: as in `VolumeRestore`.
+        keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the
+            restored contents.
     """
 
     path: str

@@ -1,7 +1,8 @@
 """Runs: one-off executions whose tasks must run to successful completion.
 
-Jobs and deployment hooks create runs. A run's `owner` is the `app` of its tasks, and (owner, revision) is the key of
-their spec. The tasks' logs are kept until the run is deleted.
+Jobs and deployment hooks create runs. A run's `owner` names the job or hook. The run's tasks store that name in their
+`app` field, and their spec is looked up by the owner and the run's revision. The tasks' logs are kept until the run is
+deleted.
 """
 
 from __future__ import annotations

@@ -9,7 +9,9 @@ from msgspec import Meta, Struct
 GUESSES_BEFORE_LOCKOUT = 5
 INITIAL_LOCKOUT_S = 30.0
 MAX_LOCKOUT_S = 3600.0
-"""Three codes in a million are valid at any time, so 24 guesses a day succeed once in 38 years."""
+"""The longest lockout after wrong codes. It limits an attacker to 24 guesses a day. Since three codes in a million are
+valid at any time, such guessing succeeds once in 38 years.
+"""
 
 
 class AuthSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

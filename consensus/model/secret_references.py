@@ -28,7 +28,8 @@ EXPANDED_FIELDS = frozenset({
 
 
 def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
-    """Yield (reference name, variable name, value) for each value that is long enough to be replaced by a reference.
+    """Assign a reference name to each secret variable, and yield (reference name, variable name, value). Variables with
+    very short values are skipped, because such a value could occur in other text by chance.
 
     If several variables map to the same reference name, the first gets it and later ones get a numeric suffix.
     """
@@ -59,7 +60,9 @@ def list_variables(text: str) -> list[str]:
 
 
 def fill_in_secret_values(text: str, values: Mapping[str, str]) -> str:
-    """Like `expand`, but with `values` keyed by variable name without the prefix. Raises TooLarge."""
+    """Replace the secret references in `text` with their values. `values` is keyed by variable name, without the
+    reference prefix. Raises TooLarge.
+    """
     return expand(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
 
 

@@ -107,9 +107,9 @@ class SettingDefinition(Struct, frozen=True):
             raise ValueError(f"{self.key}: expected {self.expected}, got {_format_redacted(value)}") from None
 
     def checked(self, value: Value) -> Value:
-        """Validate a value from an API request, more strictly than `parsed`.
+        """Validate a setting's value from an API request, and return it converted to the setting's type.
 
-        It also rejects unusable URLs that earlier versions accepted and may have stored.
+        Unlike `parsed`, this also rejects unusable URLs that earlier versions accepted and may have stored.
         """
         parsed = self.parsed(value)
         if self.is_url and isinstance(parsed, str) and "://" in parsed:

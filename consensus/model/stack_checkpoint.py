@@ -38,12 +38,14 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rendering: Rendering | None = None
 
     def caused_any_failure(self, failed: Iterable[str]) -> bool:
-        """Return whether the deploy changed any of the `failed` apps or jobs that was not already down."""
+        """Return whether the deploy is to blame for a failure: whether it changed one of the `failed` apps or jobs that
+        was working before.
+        """
         return any((name in self.apps or name in self.jobs) and name not in self.down for name in failed)
 
 
 class ComingPorts(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The container TCP ports of an app that will be targets of routes and published ports after the deploy."""
+    """The TCP container ports to which an app's routes and published ports will forward traffic after the deploy."""
 
     routed: list[int] = field(default_factory=list)
     published: list[int] = field(default_factory=list)

@@ -80,7 +80,8 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         pages: the error and maintenance pages, by app and domain.
         omitted: descriptions of anything else in the namespace, for a warning.
         deploy: the stack's current deploy; None in recovery points of version 0.6.0.
-        completed: the one-shot services that a restore does not run, because the data may be newer than they are.
+        completed: the one-shot services, such as migrations, that a restore does not run, because the data may come
+            from a later version.
         interrupted: the migrations that had started to change the data but had not succeeded.
         rendering: the stack's source and rendered specs; None in recovery points of versions before 0.8.0.
     """

@@ -194,10 +194,10 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         overridden: the apps and jobs that a user updated or deleted during the deploy. They are left alone.
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.
-        continues: if no deploy has produced a working version since the last good one, the number of the first of these
-            attempts; otherwise 0.
-        follows_restore: the restore that was in progress when the deploy was queued, and which therefore does not
-            supersede it; otherwise 0.
+        continues: the number of the first deploy in the current series of unsuccessful attempts, or 0 if this deploy
+            continues no such series.
+        follows_restore: the number of the restore that was in progress when the deploy was queued, or 0. That restore
+            does not supersede the deploy.
         point: the local recovery point; None if the deploy changes no code or the stack has no pooled volumes.
         adoption: the state of taking over an existing compose project. A failed adoption is kept until the next deploy.
         migrations: the data migrations, by name. Their results do not increment `version`.

@@ -27,8 +27,8 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         commit, template: the origin of the files, if they came from git or the template catalogue.
         apps, jobs: the specs by name, with their image digests.
         unsized: the apps whose replica count the files do not specify.
-        secrets, configs: by name, the version that holds the contents given in the files; 0 if no service uses that
-            version.
+        secrets, configs: maps each name to the number of the version that holds the contents from the files, or to 0 if
+            no service uses that version.
         volume_policies: the volume policies that the files request, by volume name.
         variables: the stack variables that were used to read the files. Secret variables appear as references.
         revealed: the values of secret variables that appear in the specs, in fields that do not support references.

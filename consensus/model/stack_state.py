@@ -50,8 +50,9 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
             That service's replicas do not wait for newer migrations.
         completed: the revision of each one-shot service that has succeeded, even if its container is gone or is running
             again.
-        rendering: the newest source that no rollback or restore has replaced, and the rendered spec that each service
-            has received. None until the stack is deployed at feature level 8.
+        rendering: the stack's source (the services as its files describe them), and the rendered spec that each service
+            has received. The source is the newest that no rollback or restore has replaced. None until the stack is
+            deployed at feature level 8.
         updates: the rendered specs of the rollouts in progress.
         rendered_settings: the settings version at the time `rendering` was stored.
         adopted: the compose project that the stack took over.

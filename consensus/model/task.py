@@ -92,8 +92,8 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         final: whether the task has ended and its restart policy will not start it again.
         findings: the machine-readable form of `message`; see `list_findings`. None if there is no message, and below
             feature level 5.
-        excused_restarts: the `restart_count` that followed the last clean exit, meaning exit code 0 after a steady run.
-            Restarts up to this count are not failures. 0 below feature level 6.
+        excused_restarts: the value of `restart_count` just after the last clean exit. A clean exit is exit code 0 after
+            a steady run. Restarts up to this count are not failures. 0 below feature level 6.
         listens: whether the replica has listened on a port that other containers can reach. None if this was not
             checked (consensus/queries/apps/singletons.py).
         ports: the first few TCP ports on which other containers can reach the replica. None if they were not checked

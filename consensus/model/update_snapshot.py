@@ -17,7 +17,7 @@ class UpdateSnapshot(Struct, frozen=True, kw_only=True, omit_defaults=True):
         name: the key of the snapshot's volume.
         due_for: the revisions whose containers must wait for the snapshot; empty once it is taken.
         is_repair: whether the update follows a failed update or returns to an earlier revision. The data may already be
-            damaged by then, so the snapshot from before such updates is kept.
+            damaged by then, so this snapshot does not replace the one from before the failed update.
         hook: the deployment whose `pre` hook must wait for the snapshot; empty once it is taken.
         problem: why the node could not take the snapshot for that hook.
         deploy: the id of the stack deploy whose recovery point includes the snapshot. Such snapshots are taken

@@ -61,8 +61,9 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
             support quotas.
         cloned_from: the volume whose data was copied.
         snapshot: whether the volume is a read-only copy of `cloned_from`.
-        restored_line: the data lineage (`LiveCopy.line`) that the last restore or rollback started. A user chose that
-            data, so its backups are not flagged as possibly coming from an empty volume.
+        restored_line: the ID of the data (`LiveCopy.line`) that the last restore or rollback put in place. Backups of
+            replaced data are normally flagged, because the volume may be empty by accident. Backups of this data are
+            not, because a user chose it.
     """
 
     name: str

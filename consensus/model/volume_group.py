@@ -260,8 +260,8 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
             times in `promotion` then apply only to other files.
         long_lease_s: the lease duration while the writer's daemon restarts; otherwise 0.
         extended_at: the log index at which `long_lease_s` was set.
-        lag_bounds: for each mirror, an upper bound in seconds on its lag at every lease renewal. This lets a later
-            leader know that the time without leases was not replication lag.
+        lag_bounds: for each mirror, an upper bound in seconds on its lag at every lease renewal. A later leader uses it
+            so that it does not count the time after the last lease, when the writer could not serve, as lag.
         no_room: why the apps could not start on any other node; "" if they could.
         former_addresses: the addresses of the old writer's containers at the last failover. Their clients may still be
             waiting.

@@ -250,7 +250,9 @@ class WorkloadSpec(
 
     @property
     def written_volumes(self) -> dict[str, bool | None]:
-        """Maps each volume and host path that is mounted writable to the strictest `shared` value of its mounts."""
+        """Maps each writable volume and host path to its `shared` setting, which says whether several containers may
+        write to it at once. If its mounts disagree, the most restrictive setting applies.
+        """
         volumes: dict[str, bool | None] = {}
         for name, mount in self._list_writable_mounts():
             values = (mount.shared, volumes.get(name, mount.shared))

@@ -28,9 +28,12 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     Sending it separately costs as much as an append.
     """
     learner_heartbeat_s: float = 0.7
-    """Heartbeat interval for learners, of which there may be hundreds. Below the peer channel's ping interval."""
+    """Heartbeat interval for learners, of which there may be hundreds. It is shorter than the interval at which the
+    node-to-node connection sends pings.
+    """
     learner_pace_s: float = 0.0002
-    """Minimum time between replication rounds to learners, multiplied by the number of learners.
+    """Pause per learner between replication rounds: the minimum time between rounds is this value times the number of
+    learners.
 
     A few learners thus get new entries immediately, while many use at most half of the leader's time.
     """
@@ -44,7 +47,9 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     exchange_timeout_s: float = 3.0
     """Time after which an unacknowledged append or snapshot chunk is resent, as the link may have dropped it."""
     inbox_slice_s: float = 0.003
-    """Time budget per tick for handling messages, and separately for proposals, before yielding to the loop."""
+    """Time budget per tick for handling messages, before yielding to the event loop. Proposals get a separate budget of
+    the same length.
+    """
     step_slice_s: float = 0.004
     """Time budget for handling messages inline, in the event loop step that receives them.
 

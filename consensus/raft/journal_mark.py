@@ -1,9 +1,9 @@
 """A high-water mark file that records how much of the Raft log was durable after the last fdatasync.
 
 The mark distinguishes corruption of durable data from a harmless torn write. It is written after every fdatasync, but
-is itself synced only when the log is truncated, replaced or rolls over to a new segment. So it detects corruption in
-the last batch except after a power failure, and always detects a missing last segment. The `votes` file detects a
-missing last segment too.
+the mark file is itself synced only when the log is truncated, replaced or rolls over to a new segment. So corruption in
+the last batch of entries is detected, unless a power failure lost the mark. A missing last segment is always detected.
+The `votes` file detects a missing last segment too.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             self._onNodeConnected(node)
 
     def dropNode(self, node: Node) -> None:
-        """Demote a removed voter's link to a guest link, so that the node still learns of its removal."""
+        """Keep the link to a removed voter open until it falls silent, so that the node still learns of its removal."""
         if node.id in self._voters:
             self._voters.discard(node.id)
             self._guests[node.id] = self._raft.clock()
@@ -145,7 +145,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         return {node_id for node_id in self._voters | self._hints if self._is_reachable(node_id)}
 
     def expire_silent_non_voters(self, now_s: float, silence_s: float) -> None:
-        """Forget guests that have been silent for more than `silence_s`."""
+        """Forget the nodes outside the voter set that have been silent for more than `silence_s`."""
         for node_id in [guest for guest, heard_s in self._guests.items() if now_s - heard_s > silence_s]:
             del self._guests[node_id]
             self._forget_learner(node_id)

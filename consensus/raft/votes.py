@@ -2,9 +2,9 @@
 
 Both are durable before any message that depends on them is sent (Raft paper, figure 2).
 
-The file also records the number of the newest log segment, before any entry in that segment is acknowledged. This lets
-startup detect that the segment was lost together with the log's high-water mark file, or that the log was replaced by
-an older copy.
+The file also records the number of the newest log segment, before any entry in that segment is acknowledged. Startup
+can then detect a lost segment even if the file that records the log's durable length was lost too. It can also detect
+that the log was replaced by an older copy.
 """
 
 from __future__ import annotations

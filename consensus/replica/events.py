@@ -1,7 +1,7 @@
 """The history of the last 10,000 cluster events.
 
 It is identical on every node, so a client can resume reading on another node. Each reader holds only a position, so a
-slow reader delays nobody. A reader that falls too far behind gets a `EventGap` in place of the discarded events.
+slow reader delays nobody. A reader that falls too far behind gets an `EventGap` in place of the discarded events.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class EventLog:
         return self._forgotten or EventPosition(0, 0)
 
     def read_after(self, position: EventPosition, *, most: int = 500) -> list[Event] | EventGap:
-        """Return up to `most` events after `position`, or a `EventGap` if the next events were already discarded."""
+        """Return up to `most` events after `position`, or an `EventGap` if the next events were already discarded."""
         if self._forgotten is not None and position < self._forgotten:
             return EventGap(position, self._forgotten)
         start = bisect_right(self._events, position, key=lambda event: event.position)

@@ -18,7 +18,7 @@ def find_resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
     """Return the position at which to resume after the event id `since`, or the latest position if it is None.
 
     An id from another cluster epoch belongs to a different history. The stream then starts with all retained events,
-    preceded by a `EventGap` if older ones were discarded.
+    preceded by an `EventGap` if older ones were discarded.
 
     Raises:
         ValueError: `since` is not an event id.
@@ -33,7 +33,7 @@ def find_resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
 
 
 async def follow(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | EventGap]:
-    """Yield all events after `position`, forever. A `EventGap` stands in for events that were already discarded.
+    """Yield all events after `position`, forever. An `EventGap` stands in for events that were already discarded.
 
     Close the stream after use, with `contextlib.aclosing`.
     """

@@ -1,4 +1,4 @@
-"""A cluster-wide lock for operations that this daemon runs, such as operations on a volume.
+"""A cluster-wide lock that keeps conflicting operations, such as two on the same volume, from running at once.
 
 The operation is registered as a row in the replicated state (`consensus.model.operation.Operation`), and waits until no
 conflicting operation is ahead of it.

@@ -26,9 +26,9 @@ class StateTransition(Struct, frozen=True):
 
 
 class PendingResponses:
-    """State transitions awaiting a stored response, by user-scoped idempotency key.
+    """The states before and after each API command whose response is not stored yet, by user and idempotency key.
 
-    Each is normally dropped within a second, when its response is stored.
+    An entry is normally dropped within a second, when its response is stored.
     """
 
     def __init__(self) -> None:

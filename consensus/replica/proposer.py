@@ -36,8 +36,8 @@ _NO_OP_ORIGIN = Origin(user_id="", address="", action="", premises=(Guard("apps"
 class CommittedCommand(Struct, frozen=True):
     """The outcome of a command, and the log index at which it was applied.
 
-    Refused commands are in the log too, except for a command that needs a higher feature level or could not be decoded:
-    that is not proposed at all.
+    Refused commands are in the log too. Two kinds are refused without being proposed: commands that some nodes are too
+    old to apply, and commands that could not be decoded.
 
     `state` is the state right after the entry. It is set only for users' commands, because a long-lived background task
     would pin it in memory.
@@ -64,9 +64,9 @@ class Proposer(Protocol):
 class UserProposer(Protocol):
     """A `Proposer` for commands issued by users. `origin` identifies the user and the request.
 
-    If `still_leads` is given, the command is never forwarded: it is appended to this node's own log, and only if that
-    function returns True. If the entry does not commit, the outcome is the `OVERTAKEN` refusal. Using `still_leads`
-    requires cluster feature level 8.
+    If the callback `still_leads` is given, the command is never forwarded to another leader. It is appended to this
+    node's own log, provided that the callback returns True. If the entry does not commit, the outcome is the
+    `OVERTAKEN` refusal. Using `still_leads` requires cluster feature level 8.
     """
 
     async def propose(
@@ -119,7 +119,8 @@ class ClusterProposer:
     Args:
         fsm: this node's replica, which reports the outcomes.
         submit: makes one attempt, at the current leader.
-        submit_here: like `submit`, but never forwards. It must queue the entry without yielding.
+        submit_here: makes one attempt on this node's own log, without forwarding to another leader. It must queue the
+            entry without yielding.
         session: an id that is unique to each run of the daemon.
         leader_wait_s: how long to wait for a leader before raising `Unavailable`.
     """

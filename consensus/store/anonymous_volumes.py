@@ -1,8 +1,9 @@
 """Pure queries for the anonymous volumes that a replacement replica inherits from its predecessor.
 
-See model/anonymous_volume.py. A *slot* is a replica's position in its app, which its replacement takes over. An image's
-`VOLUME` paths are known only to a node that has pulled it. So an unplaced task is assumed to need the volumes that its
-predecessor mounts, and its node later claims the ones that it really needs (apply/anonymous_volume.py).
+See model/anonymous_volume.py. A *slot* is a replica's position in its app. A replacement replica takes over the slot.
+An image's `VOLUME` paths are known only to a node that has pulled it. So an unplaced task is assumed to need the
+volumes that its predecessor mounts, and its node later claims the ones that it really needs
+(apply/anonymous_volume.py).
 """
 
 from __future__ import annotations
@@ -104,10 +105,10 @@ def _list_slot_inherited_mounts(state: AnonymousVolumeTables, spec: AppSpec, slo
 
 
 def is_volume_abandoned(state: AnonymousVolumeTables, task: Task, volume: Volume) -> bool:
-    """Return whether `task` gives up its slot's `volume` and starts empty, because the volume's node is gone.
+    """Return whether `task` starts with empty data instead of inheriting `volume`, because the volume's node is gone.
 
-    The task instead waits for a lost node while a replica of its slot is still assigned to that node, or if the app
-    sets `keep_lost`. If the volume has a mirror on another node, the task waits for that mirror to take over.
+    The task waits for a lost node if the app sets `keep_lost`, or while the replica that it replaces is still assigned
+    to that node. If the volume has a mirror on another node, the task waits for that mirror to take over.
     """
     if volume.node_id is None:
         return False

@@ -258,9 +258,9 @@ GROWING_POLICIES: Lookup[str] = _declare(
 COPYING_POLICIES: Lookup[str] = _declare(
     "volume_policies", "copies", lambda key, row: (split(key)[0], "") if row.copies > 1 else ()
 )
-"""Volume policies that ask for more than one copy, by the namespace in their key (None for a bare key).
+"""Volume policies that ask for more than one copy, by the namespace in their key (None if the key has none).
 
-All of them are also found under "".
+The search term "" returns all such policies.
 """
 APP_VOLUMES_BY_VOLUME: Lookup[str] = _declare(
     "app_volumes", "volume", lambda _, row: (mount.volume for slot in row.slots.values() for mount in slot.used)
@@ -302,7 +302,7 @@ DEPLOYS_BY_MIGRATION: Lookup[str] = _declare(
     "migration",
     lambda _, row: [(row.stack, name) for name, each in row.migrations.items() if each.revision],
 )
-"""Deploys that still record a migration's result, indexed by (stack, migration name without namespace)."""
+"""Deploys that still hold the result of a migration job, by (stack, migration name without namespace)."""
 UNSWITCHED_ADOPTIONS: Lookup[str] = _declare(
     "stack_deploys",
     "adopting stack",

@@ -1,8 +1,8 @@
 """Pure functions that resolve namespaced names to the keys of rows in the cluster state.
 
-Names are unique within their namespace. A row's key is its bare name (without the namespace) if the row is in `default`
-and that key is free, or if it was stored while names were still unique cluster-wide. Any other row has its namespace in
-the key: ``shop/web``. Names contain no slash, so keys are unambiguous.
+Names are unique within their namespace. A row's key normally includes its namespace: ``shop/web``. Two kinds of row use
+the bare name (``web``) as their key: rows in `default`, if that key is free, and old rows from when names were unique
+cluster-wide. Names contain no slash, so keys are unambiguous.
 
 A `NamespaceOfKey` function returns the namespace of the row with a given key, or None if there is no such row.
 """
@@ -49,9 +49,9 @@ def find_or_make_key(find_namespace: NamespaceOfKey, namespace: str, name: str) 
 def resolve_reference(find_namespace: NamespaceOfKey, namespace: str, reference: str, *, sees: MayView) -> str:
     """Resolve a reference in a spec of `namespace` to a row key.
 
-    A bare name means the row in the spec's own namespace. Failing that, it means a row of `default`, or a row from when
-    names were unique cluster-wide, if the client may see that row. Otherwise the result is the key that a future row
-    would get.
+    A bare name means the row in the spec's own namespace. If there is none, it means a row whose key has no namespace,
+    provided that the client may see that row. Such a row is in `default`, or dates from when names were unique
+    cluster-wide. Otherwise the result is the key that a future row would get.
     """
     given, name = split(reference)
     if given is not None:

@@ -480,7 +480,7 @@ class State(Struct, frozen=True, kw_only=True):
         return drains or has_untolerated_taint(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
 
     def _is_exempt_from_drain(self, node: Node, app: App | None, task: Task) -> bool:
-        """Return whether the task is exempt from its node's drain until an operation in progress has finished."""
+        """Return whether the task may stay on its draining node until an operation in progress has finished."""
         if app is None or (deployment_id := node.interrupted.get(app.name)) is None:
             return False
         has_served = task.serving_since_s is not None or task.first_served_at_s is not None

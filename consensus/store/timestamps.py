@@ -1,4 +1,4 @@
-"""Classifies every timestamp in the cluster state, so that they can be corrected after a clock ran ahead.
+"""Classifies the cluster state's timestamps by purpose, so that times set by a too-fast clock can be corrected.
 
 The `RewindTimes` and `RewindWaits` commands are applied according to this classification. They must have the same
 effect on all nodes, so a released classification may change only with a new feature level.

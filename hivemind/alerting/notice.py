@@ -60,7 +60,10 @@ def build_notification(state: State, receiver: AlertReceiver, now_s: float) -> A
 
 
 def should_receive(state: State, receiver: AlertReceiver, alert: Alert, now_s: float) -> bool:
-    """Return whether the receiver should be sent an alert that is not stored in the replicated state."""
+    """Return whether the receiver should be sent `alert`.
+
+    This is for alerts that are not stored in the replicated state, such as the alert about a lost quorum.
+    """
     is_silenced = any(one.hides(alert, now_s) for one in state.silences.values())
     is_stopped = explain_stopped_delegate(state, "alert-receiver", receiver.name, now_s)
     return not (is_silenced or is_stopped) and _matches_receiver(state, receiver, alert)

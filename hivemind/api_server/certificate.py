@@ -72,8 +72,8 @@ def write(
 ) -> None:
     """Issue a certificate for `names` and write it atomically.
 
-    An existing key is reused, because install commands pin it. `chain_pem` is appended to the certificate, and defaults
-    to the CA's certificate.
+    An existing key is reused, because the commands that install Hivemind on new machines pin its public key.
+    `chain_pem` is appended to the certificate, and defaults to the CA's certificate.
     """
     key = _read_key(files.key)
     if key is None:

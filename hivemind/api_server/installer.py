@@ -30,7 +30,7 @@ from runtime.container_access import GatewayError
 
 _CHUNK_BYTES = 1 << 18
 _MAX_TOKENS = 200
-"""The maximum number of join tokens for which a download carries a proof of authenticity.
+"""The maximum number of authenticity proofs sent with a download of the archive. There is one per join token.
 
 All proofs go into one header, which Python's HTTP client limits to 64 KiB.
 """
@@ -72,7 +72,9 @@ class Installer:
         return self.script("https" if self._speaks_tls else "http", f"{host}:{self._facts.api_port}")
 
     async def program(self, nonce: str) -> BuildArchive:
-        """Return the Hivemind archive, with proofs by which a holder of a join token can authenticate it.
+        """Return the Hivemind archive with one authenticity proof per join token.
+
+        A new machine uses its join token to verify the matching proof.
 
         Raises Unavailable if the archive cannot be built.
         """

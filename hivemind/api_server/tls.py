@@ -122,8 +122,9 @@ class ApiCertificates:
     """Provides and renews the certificates of the API port.
 
     The node has its own certificate from the cluster's CA, which it renews before it expires. If `tls_cert` is set,
-    only clients that pin the cluster's CA get the node's own certificate. That certificate also covers the floating IP
-    addresses, so a client that trusts the CA can connect to whichever node holds the address.
+    clients get that user-supplied certificate instead, unless they pin the cluster's CA. The node's own certificate
+    also covers the floating IP addresses, so a client that trusts the CA can connect to whichever node holds the
+    address.
     """
 
     def __init__(self, config: DaemonConfig, identity: Identity, fsm: StateMachine, member_keys: MemberKeys) -> None:

@@ -44,7 +44,7 @@ POLL_S = 300.0
 MAX_AGE_S = 25 * 3600.0
 """The maximum age of a check result. It is just over a day, so daily backups make extra checks unnecessary."""
 _PAUSE_FACTOR = 100
-"""After an automatic check of a stack, the next waits this many times its duration, which limits checks to 1 % of the
+"""The pause after an automatic check of a stack, as a multiple of the check's duration. It limits checks to 1 % of the
 time.
 """
 _MAX_ERROR_CHARACTERS = 2000
@@ -126,8 +126,8 @@ class BackupChecker:
     ) -> str:
         """Check a stack if necessary. Return why the check produced no result, or "" if there was no such problem.
 
-        `listed` maps each recovery point in the repository to the incarnation (ID) of the cluster that wrote it. A
-        restored cluster is a new incarnation.
+        `listed` maps each recovery point in the repository to the ID of the cluster that wrote it. A restored cluster
+        has a new ID.
         """
         if change := self._explain_stale_result(access, row):
             return change
@@ -226,7 +226,8 @@ def _has_test_failed_since_check(row: StackBackup) -> bool:
 def _needs_check(row: StackBackup, own: Collection[str], now_s: float) -> bool:
     """Return whether a stack's recorded check may be out of date.
 
-    `own` has the listed recovery points that this incarnation of the cluster wrote.
+    `own` has the repository's recovery points that were written under the cluster's current ID, which a restore
+    changes.
     """
     check = row.check
     if check.checked_at_s is None or abs(now_s - check.checked_at_s) > MAX_AGE_S:

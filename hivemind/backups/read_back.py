@@ -1,7 +1,8 @@
 """Verifies a recovery point by reading back what disaster recovery needs: its data, images and WAL.
 
-Everything is read from the backup repository, never from a node's disk or cache. Objects are ordered by the hash of
-their names, so successive tests with a download budget cycle through all of them, even as the newest point changes.
+Everything is read from the backup repository, never from a node's disk or cache. A restore test with a download budget
+reads only some objects, and the next test continues where it stopped. Objects are ordered by the hash of their names,
+so the tests eventually read all of them, even as the newest point changes.
 """
 
 from __future__ import annotations

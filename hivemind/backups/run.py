@@ -146,8 +146,9 @@ class StackBackupRun:
     async def _should_verify_reused_data(self, repository: Repository) -> bool:
         """Return whether this backup must verify the stored data that it reuses.
 
-        A restore test marks the damaged packs that it reads, and backups replace those anyway. But a failing test stops
-        early, so the other packs are suspect too. They are read only if that fits into the download budget of one test.
+        Backups always replace the pack files that a restore test has marked as damaged. But a failing test stops early,
+        so the packs that it did not read may be damaged too. Those are verified only if that fits into the download
+        budget of one test.
         """
         state, stack = self._deps.fsm.state, self._stack
         if not _has_failed_test(state, stack):

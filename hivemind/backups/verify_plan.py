@@ -50,8 +50,9 @@ def plan_restore_test(
 ) -> tuple[StackContents, str]:
     """Return the stack contents that a restore test restores, and why its apps cannot start ("" if they can).
 
-    If the apps cannot start, the contents have only the data. Raises NoRoom if not even the data fits. Only nodes with
-    free capacity for the whole stack are used, because the scheduler knows reservations and not actual usage.
+    If the apps cannot start, the contents have only the data. Raises NoRoom if not even the data fits. The test is
+    restricted to nodes whose measured free capacity fits the whole stack, because the scheduler itself considers only
+    reservations, not actual usage.
     """
     tenant, disk_bytes = state.find_required_tenant_label(clone.source), int(needs.disk_bytes * _HEADROOM)
     nodes = {

@@ -246,8 +246,8 @@ class RestoreTestRun:
     def _has_failed_database(self, row: Restore) -> bool:
         """Return whether a database failed to start.
 
-        Other services do not count, because they may fail for lack of internet access. A failure without replicas does
-        not count either: it means that no node was found.
+        Other services do not count, because they may fail for lack of internet access. A failure that names no replica
+        does not count either, because it means that no node was found for the database.
         """
         apps = (
             find_row_by_name(self._fsm.state, "apps", row.stack, each.name) for each in row.failures if each.replicas

@@ -18,8 +18,9 @@ from consensus.model.certificate import Certificate
 
 _CERTIFICATE_INTERVAL_S = 34 * 3600.0
 _FEW_FAILING = 20
-"""The number of failing domains up to which retries are not spread out. Five failures of each use a third of an
-account's order burst.
+"""While at most this many domains are failing, their retries are not spread out over time.
+
+Five failures of each such domain use a third of the account's burst limit for new orders.
 """
 
 

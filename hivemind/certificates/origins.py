@@ -16,9 +16,9 @@ from consensus.store.state import State
 def is_from_another_server(state: State, row: Certificate, directory: str) -> bool:
     """Return whether an ACME server other than `directory` issued the certificate of `row`.
 
-    Certificates stored by earlier Hivemind versions do not record their ACME server. They count as another server's
-    only if the cluster has an account at another server, and their issuer or age suggests that they came from there. A
-    false positive costs one renewal.
+    Certificates stored by earlier Hivemind versions do not record their ACME server. For such a certificate, the result
+    is True only if the cluster has an account at another server, and the certificate's issuer or age suggests that it
+    came from there. A false positive costs one renewal.
     """
     if row.source != "acme" or row.issued is None or state.feature_level < CERTIFICATE_DIRECTORIES:
         return False

@@ -134,7 +134,7 @@ def _compute_renewal_due_s(
 def _settings_changed_at_s(state: State) -> float:
     """Return when the domain settings last changed, which cancels the backoff from earlier failures.
 
-    Returns 0 at feature levels where changing the settings resets the backoff directly.
+    Returns 0 if the cluster's feature level is high enough that a settings change itself resets the backoff.
     """
     if state.feature_level >= CERTIFICATE_DIRECTORIES:
         return 0.0

@@ -164,7 +164,7 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind backup undo` reverts the restore of a whole stack.": ("volume undo", "database undo"),
     "`hivemind stack clone` copies a whole stack with its data.": ("volume clone",),
 }  # fmt: skip
-"""Maps a recommendation of a newer command to the older or narrower commands whose help shows it."""
+"""Maps each hint that recommends a newer command to the older or narrower commands whose help shows the hint."""
 _ADVICE = {path: advice for advice, paths in RECOMMENDED.items() for path in paths}
 _IGNORED_FLAGS = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
 """Flags that are accepted but have no effect, because Docker users type them out of habit."""

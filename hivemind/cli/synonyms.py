@@ -282,7 +282,10 @@ def resolve_synonyms(root: click.Group, words: Sequence[str]) -> list[str]:
 
 
 def _find_kubectl_resource_type(root: click.Group, word: str) -> str | None:
-    """Like `_find_resource_type`, but map kubectl's deployments to apps."""
+    """Return the name of the command group for the kubectl resource type `word`, or None.
+
+    The word may be a plural. kubectl's deployments map to apps.
+    """
     return "app" if word.removesuffix("s") == "deployment" else _find_resource_type(root, word)
 
 

@@ -14,8 +14,8 @@ _INDEX = "X-Hivemind-Index"
 class Continuity:
     """Tracks a command's contact with the cluster, so that it can wait out outages and never read older state.
 
-    Both guarantees start with the first up-to-date response. A command that has received no such response yet fails
-    quickly in an outage, and may read stale state.
+    Both behaviours begin only after the command has received its first up-to-date response. Until then, the command
+    fails quickly in an outage, and may read stale state.
 
     Attributes:
         report: called with messages for the user.

@@ -24,7 +24,7 @@ from hivemind.client.trust import trusted, urls_for
 
 CONNECT_TIMEOUT_S = 10.0
 _BUSY_TIMEOUT_S = 60.0
-"""The longer connect timeout for a server that is known to be up, having passed `_verify_certificate`."""
+"""The longer connect timeout, used once a TLS handshake has shown that the server is up."""
 _TOO_MANY_REQUESTS = 429
 _RETRY_FOR_S, _PAUSE_S = 10.0, 1.0
 """How long to keep retrying when rate limited, and the delay between attempts.
@@ -147,7 +147,8 @@ def open_port(
 ) -> AbstractAsyncContextManager[ExecSession]:
     """Connect to a TCP port of a container. The session's stdin goes to the port, and its stdout comes from there.
 
-    The arguments and errors are those of `open_exec`.
+    Raises ApiError if the API rejects the request, and ServerUnreachable if no server responds. The other arguments
+    have the same meaning as in `open_exec`.
     """
     path = f"/containers/{path_part(container_id)}/port-forward"
     return _open_session(servers, credentials, address("", path, {"port": str(port)}, namespace), ca)

@@ -70,8 +70,8 @@ class LogCursor:
     def confirm(self, piece: Piece) -> list[Piece]:
         """Process one chunk, and return the output that is now safe to show.
 
-        Output is buffered until a cursor covers it, so that nothing is repeated after a reconnect. Raises
-        UnexpectedAnswer if the node is too old to resume the log.
+        Output is buffered until the server sends a cursor (a resume position) that follows it, so that nothing is
+        repeated after a reconnect. Raises UnexpectedAnswer if the node is too old to resume the log.
         """
         if piece[0] == "cursor":
             progress = json.loads(piece[1])

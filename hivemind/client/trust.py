@@ -28,7 +28,7 @@ def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool
 
 
 def trusted(ca: str | None) -> ssl.SSLContext:
-    """Return a TLS context that trusts the cluster CA `ca` (PEM), or `authorities` if it is None.
+    """Return a TLS context that trusts the cluster CA `ca` (PEM), or the system's CAs if `ca` is None.
 
     Raises ClientError.
     """
@@ -52,7 +52,7 @@ def urls_for(servers: Sequence[str], ca: str | None) -> Sequence[str]:
 
 
 def are_known() -> bool:
-    """Return whether `authorities` can find any CA certificates.
+    """Return whether OpenSSL can find any of the system's CA certificates.
 
     If OpenSSL cannot locate the system's certificates, httpx has to be used, because it searches more places.
     """

@@ -65,7 +65,7 @@ class BrokenMachine(CloudRefusal):
 
 @contextmanager
 def treat_errors_as_uncertain() -> Iterator[None]:
-    """Convert cloud errors in the block to a CloudAway error that leaves open whether the machine exists.
+    """Convert cloud errors in the block to a CloudAway error, meaning that the machine may or may not exist.
 
     Use this after the provider has accepted a create request. The new error does not have `refused` set. Otherwise, a
     throttled or rejected progress poll would wrongly suggest that no machine was created.

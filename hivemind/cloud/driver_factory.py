@@ -51,7 +51,10 @@ class DriverFactory:
     def create(
         self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
     ) -> tuple[Driver, Callable[[], Awaitable[Prices]] | None]:
-        """Return a provider's driver, and a function that fetches prices if its machine types do not include them."""
+        """Return a provider's driver, and a function that fetches its price list.
+
+        The function is only provided if the provider's machine types do not already include prices.
+        """
 
         def api(
             name: str, authorise: Authorise, fault: Callable[[httpx2.Response], ProviderFault]

@@ -19,11 +19,14 @@ RESPONSE_TIMEOUT_S = 25.0
 ADDRESS_RESPONSE_TIMEOUT_S = 12.0
 """The timeout for floating address calls.
 
-It is shorter because a site is down in the meantime. On AWS, a leader that gains or loses an address also loses its
-open connections.
+It is shorter than other timeouts because a site is down while the address moves. Calls can hang on AWS, where a leader
+that gains or loses an address also loses its open connections.
 """
 _PARSE_ERRORS = (LookupError, TypeError, ValueError, AttributeError, SyntaxError)
-"""Errors from parsing a response. `SyntaxError` is the base class of the XML parser's, which saves importing it."""
+"""The errors that parsing a response may raise.
+
+`SyntaxError` is the base class of the XML parser's error. Listing it avoids importing the parser.
+"""
 
 
 async def await_provider_response(provider: str, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:

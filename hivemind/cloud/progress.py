@@ -6,9 +6,9 @@ It is embedded in the machine's user data, and uses only the standard library, b
     python3 progress.py SERVER failed LOG         reports the last lines of the installer's output python3 progress.py
     SERVER installed
 
-It exits with status 1 if the node is unavailable. An HMAC proves possession of the join token in HIVEMIND_JOIN_TOKEN,
-which itself is never sent. The response is only ever used as an address. For these reasons, the node's certificate need
-not be verified.
+It exits with status 1 if the node is unavailable. The node's TLS certificate need not be verified, for two reasons. The
+join token in HIVEMIND_JOIN_TOKEN is never sent, only an HMAC that proves its possession. And the response is only ever
+used as an address.
 """
 
 from __future__ import annotations

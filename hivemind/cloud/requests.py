@@ -74,7 +74,10 @@ class ProviderHttpClient:
         headers: Mapping[str, str] | None = None,
         repeat: bool = True,
     ) -> Any:
-        """Send a request as `ask` does, and return the decoded JSON response, or None if the body is empty."""
+        """Send a request, and return the decoded JSON response, or None if the body is empty.
+
+        Temporary failures are retried unless `repeat` is False. Raises CloudRefusal, CloudMissing or CloudAway.
+        """
         content = None if body is None else msgspec.json.encode(body)
         more = {} if body is None else {"Content-Type": "application/json"}
         answer = await self.ask(

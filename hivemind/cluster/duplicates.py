@@ -115,7 +115,8 @@ class DuplicateGuard:
         """Return whether the connecting daemon must be rejected permanently.
 
         Of two daemons, the one recorded in the replicated state stays. The local state is confirmed with the leader
-        first, because a member that missed a machine's replacement would otherwise terminate the successor.
+        first, because a member with stale state could otherwise terminate the daemon of a legitimate replacement
+        machine.
         """
         with trio.move_on_after(_CONFIRM_TIMEOUT_S), suppress(Unavailable):
             # Only a starting daemon connects to its own node id, so this rejection interrupts nothing.

@@ -200,7 +200,8 @@ class ProposalForwarder:
         return False
 
     async def submit_here(self, pieces: list[bytes], timeout_s: float) -> None:
-        """Like `submit`, but fail if this node is not the leader.
+        """Propose an entry's chunks to this node's own Raft log, and wait until they are committed. Fail if this node
+        is not the leader.
 
         The orchestrator uses this, because its plans are valid only while this node leads.
         """

@@ -174,8 +174,8 @@ def should_transfer_leadership(state: State, leader_id: str, broken: Collection[
     """Return whether leadership should be transferred now because of the `broken` links.
 
     A transfer interrupts backups and restore tests, so it is postponed until they finish; meanwhile other nodes relay
-    the Raft log. It does not wait if a node that is cut off from the leader writes a fenced volume, because lease
-    requests are not relayed.
+    the Raft log. The transfer is not postponed if a node that is cut off from the leader needs a lease to write a
+    replicated volume, because lease requests are not relayed.
     """
     cut_off = {node_id for link in broken if leader_id in link for node_id in link} - {leader_id}
     if not cut_off:

@@ -1,9 +1,9 @@
 """The view of the cluster state that this node routes traffic by: the Raft state plus local observations.
 
-A node that starts containers while there is no leader cannot report them. Its Raft state then still has their old
-addresses, which other containers may now use, and shows the containers of powered-off machines as running. This view
-corrects both. Once the node has found a leader, the view differs from the Raft state only for the nodes tracked by
-`silent_nodes` and `lost_machines`.
+A node that starts containers while there is no leader cannot report them. The Raft state then still has those
+containers' old addresses, which other containers may now use. It also shows the containers of powered-off machines as
+running. This view corrects both errors. Once the node has found a leader, the view differs from the Raft state only for
+the nodes tracked by `silent_nodes` and `lost_machines`.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ POLL_S = 0.25
 def apply_local_observations(state: State, node_id: str, reports: Mapping[str, TaskReport], heard: Set[str]) -> State:
     """Return `state` with the task `reports` of node `node_id` applied.
 
-    `heard` is the set of nodes that are considered alive. Replicas on other nodes are taken out of traffic if their app
-    has a serving replica on a node in `heard`. Otherwise they keep receiving traffic, because containers outlive their
-    daemon.
+    `heard` is the set of nodes that are considered alive. Replicas on nodes outside `heard` are taken out of traffic if
+    their app has a serving replica on a node in `heard`. Otherwise they keep receiving traffic, because containers
+    outlive their daemon.
     """
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
     for task_id, report in reports.items():
@@ -107,7 +107,7 @@ class RoutingStateView(StateMachine):
     def _matches_raft_state(self) -> bool:
         """Return whether this view is currently an unmodified copy of the Raft state.
 
-        The loss of a node ends that immediately, because the node's replicas would otherwise briefly get no traffic.
+        It returns False as soon as a node is lost, because that node's replicas would otherwise briefly get no traffic.
         """
         if self._has_started and not self._is_observing and self._find_serving(self._replica.state):
             self._is_observing = True

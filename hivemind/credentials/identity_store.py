@@ -32,5 +32,5 @@ class IdentityStore:
             return changed
 
     async def save_keyring(self, keyring: Keyring) -> None:
-        """Save the gossip keyring in the identity file. Raises the same errors as `change`."""
+        """Save the gossip keyring in the identity file. Raises IdentityBroken or OSError."""
         await self.change(keyring=keyring.serialise())

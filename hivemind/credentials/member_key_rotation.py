@@ -1,9 +1,9 @@
 """Rotate the member key, the master encryption key that all nodes share, without downtime.
 
 The coordinating node first sends the new key to all nodes. It then proposes one command that re-encrypts everything
-that the old key protects. Each node switches to whichever key decrypts the CA's key in its copy of the state. A node
-that was unreachable fetches the new key from another member. Nodes keep old keys, to decrypt older backups and values
-that were encrypted during the rotation.
+that the old key protects. Each node then activates the new key once it finds that, in its copy of the state, the CA's
+private key is encrypted with that key. A node that was unreachable fetches the new key from another member. Nodes keep
+old keys, to decrypt older backups and values that were encrypted during the rotation.
 """
 
 from __future__ import annotations

@@ -34,9 +34,9 @@ def prepare_adoption(
 ) -> Project:
     """Prepare `project` for taking over its running docker compose containers, and return it.
 
-    The result has the adoption request and the shared host paths, and uses the running images instead of building. Pass
-    this function as the `check` of `read_project`. The last arguments are the flags of ``stack deploy``. Raises
-    ClientError.
+    The returned project includes the adoption request and the host paths that stay shared. Its services use their
+    running images instead of being built. Pass this function to `read_project` as the `check` callback. The last
+    arguments are the flags of ``stack deploy``. Raises ClientError.
     """
     from api.formats.compose.loader.built_images import get_service_image_name
     from consensus.model.cluster_image import tagged
@@ -97,7 +97,10 @@ def report_adoption_plan(response: Mapping[str, Any], report: Report) -> None:
 
 
 def omit_adopted_folders(project: Project, response: Mapping[str, Any]) -> Project:
-    """Return `project` without the folders that a dry run says the node copies itself or uses in place."""
+    """Return `project` without the folders that need no upload.
+
+    According to the dry-run `response`, the node either copies these folders itself or uses them in place.
+    """
     plan = response.get("adoption") or {}
     copied = {*(each["volume"] for each in plan.get("copies", ())), *plan.get("in_place", ())}
     return replace(project, folders={name: each for name, each in project.folders.items() if name not in copied})

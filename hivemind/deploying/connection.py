@@ -43,7 +43,7 @@ def fetch_all_rows(
 async def collect_rows(
     client: AsyncRequests, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
 ) -> list[dict[str, Any]]:
-    """Fetch all pages of a list with an open client. This is the async form of `fetch_all_rows`."""
+    """Fetch all pages of the list at `path` with an open client, and return the items under `key`."""
     rows: list[dict[str, Any]] = []
     offset: int | None = 0
     while offset is not None:

@@ -63,7 +63,7 @@ async def sync_files_to_volume(
 ) -> SyncReport:
     """Sync the files `paths` to the volume `name`, or do a dry run if `paths` is None.
 
-    Raises the same errors as `upload_packed_archive`.
+    Raises ClientError or OSError.
     """
 
     def pack(write: Write) -> None:

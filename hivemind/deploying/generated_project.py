@@ -39,7 +39,8 @@ def generate_compose_project(
     """Generate the compose file for an application folder. Raises InvalidInput.
 
     `variables` are passed to the services in addition to the stack's variables and those in ``.env``. `git_secrets`
-    names the variables that a Git stack takes from secrets; builds treat those variables like the ones from ``.env``.
+    names the variables whose values a Git-deployed stack reads from secrets. Builds treat those variables as if they
+    came from ``.env``.
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import read_project_variables

@@ -100,7 +100,7 @@ def dry_run_project(
     build: bool | None,
     adopt: bool = False,
 ) -> dict[str, Any]:
-    """Do a dry run of `deploy_project`, and return the response, including the fields that would change."""
+    """Do a dry run of deploying the project, and return the response, including the fields that would change."""
     from hivemind.deploying.builds import find_outdated, list_builds, mark_unbuilt_images, replace_builds_with_images
 
     own, project = connection.in_namespace(project.name), add_folders_to_adoption(project)

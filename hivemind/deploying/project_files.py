@@ -75,9 +75,9 @@ def read_project(
     volumes. `check` is called with the project and its folder before mounted files are read, and returns the project to
     use. `keyring` defaults to the SOPS keys in `environment`.
 
-    `target` names a service whose profiles are also activated. `variables` are the entries of `environment` that are
-    passed on to the services if there is no ``.env``, as the stack's variables are. For `secret_values`, see `load`.
-    Raises InvalidInput.
+    `target` names a service whose profiles are also activated. `variables` selects the entries of `environment` to
+    treat like stack variables: if there is no ``.env``, they are passed on to the services. For `secret_values`, see
+    `load`. Raises InvalidInput.
     """
     from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError

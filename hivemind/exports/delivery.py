@@ -62,8 +62,8 @@ class Delivery:
     def status(self, endpoint: str, *, stop: str = "") -> ExportStatus:
         """Return the export's status.
 
-        `endpoint` is the target's URL, or "" if the export is off. `stop` is "" unless the export is suspended because
-        of a problem with its owner's account, in which case it gives the reason.
+        `endpoint` is the target's URL, or "" if the export is off. `stop` is the reason why the export is suspended, or
+        "" if it is not. An export is suspended if there is a problem with its owner's account.
         """
         remark = self.remark and f"some were refused: {self.remark}"
         return ExportStatus(

@@ -33,7 +33,10 @@ async def run_with_current_settings(
 async def run_export_unless_suspended(
     fsm: StateMachine, read: Callable[[], S], explain_stop: Callable[[], str], act: Callable[[S], Awaitable[None]]
 ) -> None:
-    """Like `run_with_current_settings`, but suspend the export while `explain_stop` returns a non-empty reason."""
+    """Run `act` with the settings that `read` returns, and restart it when they change.
+
+    The export is suspended while `explain_stop` returns a non-empty reason.
+    """
 
     async def act_unless_stopped(seen: tuple[S, bool, object]) -> None:
         if not seen[1]:

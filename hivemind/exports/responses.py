@@ -60,7 +60,10 @@ def check_response(name: str, answer: httpx2.Response, final: Collection[int] = 
 
 
 def check_export_response(name: str, answer: httpx2.Response, final: Collection[int]) -> None:
-    """Raise the same errors as `check_response`, and also for a 2xx response that means nothing was stored."""
+    """Raise TargetAway (retry later) or TargetRefuses (drop the items) unless the target stored the items.
+
+    A 2xx response that means nothing was stored also counts as a failure.
+    """
     check_response(name, answer, final)
     if answer.status_code == _LOKI_BLOCKED:
         raise TargetRefuses(explain_response(name, answer))

@@ -44,8 +44,8 @@ _HOOK_START_TIMEOUT_S = 600.0
 _SCRIPT_KEYS = ("command", "args", "data", "stringData")
 """The keys under which manifests and values contain scripts.
 
-In a script, ``${BRANCH}`` may mean the container's own variable, so the Git commit's variables are not substituted
-there.
+In a script, ``${BRANCH}`` may mean the container's own variable, so variables that describe the Git commit are not
+substituted in scripts.
 """
 _OTHER_FORMATS = {"helm": "the chart", "kubernetes": "the Kubernetes manifests"}
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
@@ -269,7 +269,7 @@ def _deploy_chart(
 
 
 def _resume_submitted_deploy(request: DeployRequest, number: int) -> SubmittedDeploy:
-    """Return a submission for the deploy that an earlier attempt of this run already submitted.
+    """Return a `SubmittedDeploy` for the deploy that an earlier attempt of this pipeline run already submitted.
 
     Submitting again would repeat the migration, or overwrite a newer deploy that superseded it.
     """
@@ -290,7 +290,7 @@ def substitute_variables(value: Any, variables: Mapping[str, str], defaults: Map
     """Substitute ``${NAME}`` in all strings of a parsed document.
 
     References to unknown names are left unchanged, because scripts in containers may use them. `defaults` are
-    additional variables that the user did not set, and are not substituted in scripts.
+    additional variables that the user did not set. They are substituted everywhere except in scripts.
     """
 
     def replace(found: re.Match[str]) -> str:

@@ -1,8 +1,8 @@
 """Sandbox the Git deploy worker, limiting it to the checkout, scratch space, its own code and the API.
 
-`paths` already rejects unsafe paths that the project's files name. This module adds defence in depth, against a symlink
-deep inside a mounted folder, and against code that opens a file without that check. It uses an audit hook (PEP 578)
-and, if the kernel supports it, Landlock (landlock(7)), which also restricts C code and root.
+Unsafe paths that the project's files name are already rejected by a separate check. This module adds defence in depth.
+It guards against a symlink deep inside a mounted folder, and against code that opens a file without that check. It uses
+an audit hook (PEP 578) and, if the kernel supports it, Landlock (landlock(7)), which also restricts C code and root.
 """
 
 from __future__ import annotations

@@ -66,9 +66,9 @@ class Installation(Struct, frozen=True, kw_only=True):
     Attributes:
         digest: the hex SHA-256 of Hivemind's own files and version. It is independent of the machine and the
             installation method.
-        feature_level: the highest feature level that this version supports. The node keeps reporting the previous
-            version's level to the cluster until a swap is confirmed, so that the cluster's level does not rise while
-            the node may still roll back.
+        feature_level: the highest feature level that this version supports. Until an upgrade of the node is confirmed,
+            it keeps reporting the previous version's level to the cluster. That stops the cluster's level from rising
+            while the node may still roll back.
         obstacle: why the node would reject `BEGIN_SWAP`, not counting a swap in progress, or "" if it would accept.
         swap: the machine's most recent swap, even if the install script started it.
         installed_at_s: when the files were installed, in Unix seconds by the machine's clock.

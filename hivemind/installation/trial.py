@@ -21,7 +21,7 @@ _HEARTBEAT_INTERVAL_S = 1.0
 
 
 def is_on_trial(home: Path | None) -> bool:
-    """Return whether the version in `home` is still on trial, and so may be rolled back."""
+    """Return whether the version in `home` is newly installed and not confirmed yet, and so may be rolled back."""
     if home is None:
         return False
     try:

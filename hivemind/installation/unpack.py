@@ -1,4 +1,4 @@
-"""Install Hivemind on a new machine: download the archive made by `program`, verify it, and unpack it.
+"""Install Hivemind on a new machine: download the Hivemind archive from a node, verify it, and unpack it.
 
 `install.sh` embeds this module, since the machine has only Python 3.11 or newer and its standard library.
 
@@ -194,8 +194,8 @@ def _reuse_bytecode(old: Path, new: Path) -> None:
 def _get_libraries(releases: list[str], packages: Path, *, built_for: str) -> None:
     """Install the requirements with pip, for a Python or architecture that differs from the node's.
 
-    The node's `releases` (NAME==VERSION) are only upper bounds: an older Python needs extra libraries, and older
-    releases of some.
+    `releases` lists the node's library versions (NAME==VERSION). They are only used as upper bounds, because an older
+    Python needs extra libraries, and older versions of some libraries.
     """
     print(f"The node's libraries are for {built_for}: pip gets those for this machine.", file=sys.stderr)
     (program,) = importlib.metadata.distributions(path=[str(packages)])

@@ -1,7 +1,7 @@
 """Peer discovery for cluster bootstrap: identically configured machines find each other and form a cluster.
 
 The `bootstrap_election` module decides which machine creates the cluster. Until then, each machine listens on its peer
-port with a certificate from its own throwaway CA. `peer.vouch` explains why the responses can be trusted.
+port with a certificate from its own throwaway CA. `peer.shared_secret_auth` explains why the responses can be trusted.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ POLL_INTERVAL_S = 0.5
 async def negotiate_bootstrap(config: DaemonConfig, node_id: str, join_secret: str) -> AsyncIterator[Bootstrap | Join]:
     """Wait until it is decided whether this machine creates the cluster or joins it, and yield the decision.
 
-    Inside the block, this machine keeps responding to the others as a machine without a cluster, because the machine
-    that creates the cluster may lose its data and query the others again.
+    While the `with` block runs, this machine keeps telling the others that it has no cluster. The machine that creates
+    the cluster needs those responses again if it loses its data.
 
     Raises:
         StartupError: the other machines have different settings, or the peer port is in use. May be wrapped in an

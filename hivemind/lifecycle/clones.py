@@ -32,7 +32,7 @@ FILE = Path("membership/duplicate")
 _MAX_MEMBERS = 5
 _MOVED_TIMEOUT_S = PROBE_TIMEOUT_S + 2.0
 _UNMOVED_TIMEOUT_S = 1.0
-"""Check timeout if the node's address is unchanged.
+"""Timeout of the check for a duplicate identity, if the node's address is unchanged.
 
 It is short, because a restarted daemon must renew its leases. The members also check its later connections.
 """

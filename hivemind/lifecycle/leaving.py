@@ -161,7 +161,7 @@ class LeaveHandler:
         return True
 
     def _report_blocker(self) -> None:
-        """Report a problem while an operation blocks leaving but not draining.
+        """Report a problem if an operation keeps this node from leaving, although it does not block the node's drain.
 
         The leader alerts on drains that are blocked for long, but only this node knows that it is leaving.
         """
@@ -240,7 +240,9 @@ class LeaveHandler:
 
 
 def _has_node_for_new_mirror(state: State, volume: str) -> bool:
-    """Return whether a node is available for another mirror of the volume, even if none has been chosen yet."""
+    """Return whether some node could take an additional mirror of the volume, even if the leader has not chosen a node
+    yet.
+    """
     group = state.volume_groups[state.group_by_volume[volume]]
     return any(list_free_hosts(state, group, MountLayout(state).make_host_evaluator(group.volumes)))
 

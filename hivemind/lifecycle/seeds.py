@@ -59,8 +59,8 @@ async def identify_seeds(
 def check_membership(identity: Identity, met: Mapping[str, UnverifiedPeer], token: str | None, data_dir: Path) -> None:
     """Check that this node belongs to the cluster that its settings name. Does no I/O.
 
-    The responses in `met` decide. `token` is used only if there are none, because it may be a leftover in the settings
-    from before a restore.
+    `met` holds the seed nodes' responses, which decide. The join token `token` is used only if no seed responded,
+    because it may be left over from before a restore.
 
     Raises:
         NotAMember: the node is a clone or belongs to another cluster. The message says what to do.

@@ -98,7 +98,7 @@ def convert_startup_errors() -> Iterator[None]:
 
 
 def find_previous_address(data_dir: Path) -> str:
-    """Return the address at which nodes on other machines last knew this node, or "" if there are no such nodes."""
+    """Return the address that this node last advertised, or "" if the cluster has no nodes on other machines."""
     memory = stored_engine.load(data_dir)
     if memory is None or ip_address(memory.facts.address).is_loopback:
         return ""

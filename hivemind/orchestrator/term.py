@@ -60,10 +60,11 @@ HAND_OVER_TIMEOUT_S = 2.0
 
 
 class _HealthyNodesCache(Struct, frozen=True):
-    """The cached finding that all nodes are ready, unsuspected and without conditions, and no voter must change.
+    """Caches the result that the nodes need no attention: all are ready, unsuspected and without conditions, and no
+    voter must change.
 
     The finding is valid until `nodes` or `cluster` changes, until an event other than a log entry wakes the leader, or
-    until `until_s` (event loop time). `deadline_s` is when the nodes need a round even if nothing happens.
+    until `until_s` (event loop time). `deadline_s` is when the nodes must be checked again even if nothing happens.
     """
 
     nodes: Map[str, Node]

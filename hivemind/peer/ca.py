@@ -100,7 +100,9 @@ class ClusterCA:
 
     @classmethod
     def unseal(cls, certificate_pem: str, sealed_key: bytes, *member_keys: bytes) -> ClusterCA:
-        """Load a CA whose key was encrypted by :meth:`seal_key`. Raises `CertificateInvalid` if no member key fits."""
+        """Load a CA whose key was encrypted by :meth:`seal_key`. Raises `CertificateInvalid` if none of the cluster's
+        shared keys decrypts it.
+        """
         for member_key in member_keys:
             try:
                 key_pem = SecretBox(member_key).decrypt(sealed_key)
@@ -126,7 +128,9 @@ class ClusterCA:
         return str(self._certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)[0].value)
 
     def seal_key(self, member_key: bytes) -> bytes:
-        """Encrypt the CA key with the 32-byte member key (NaCl SecretBox), for storage in the replicated state."""
+        """Encrypt the CA key with the 32-byte key that all members share (NaCl SecretBox), for storage in the
+        replicated state.
+        """
         return bytes(SecretBox(member_key).encrypt(self.key_pem.encode()))
 
     def certify(self, successor: ClusterCA) -> str:

@@ -253,7 +253,10 @@ class CallPool:
         return len(self._connections)
 
     async def call(self, node_id: str, call: OutgoingCall) -> Any:
-        """Call a peer, like :meth:`CallConnection.call`. Waits while `max_calls_per_peer` calls are in flight to it."""
+        """Make an RPC to a peer over its pooled connection, and return the response.
+
+        Waits while `max_calls_per_peer` calls are in flight to that peer.
+        """
         slots = self._slots.get(node_id)
         if slots is None:
             slots = self._slots[node_id] = trio.Semaphore(self._config.max_calls_per_peer)

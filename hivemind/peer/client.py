@@ -143,7 +143,7 @@ async def call_once(
 async def call_at_address(
     trust: Trust, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
 ) -> Any:
-    """Make one call over a dedicated connection, like `call_once`, but with the TLS contexts of `trust`."""
+    """Make one call to `address` over a dedicated connection, using the identity and TLS contexts of `trust`."""
     dialler = Dialler(trust, lambda _: address, PeerConfig(), Counters())
     with trio.move_on_after(timeout_s):
         connection = await dialler.dial(node_id, "rpc")

@@ -36,7 +36,9 @@ class PeerConfig(msgspec.Struct, frozen=True):
     link_silence_s: float = 2.4
     """A link is down after this time without a message. It is three ping intervals, so two responses may be lost."""
     rpc_silence_s: float = 5.0
-    """Like `link_silence_s`, for RPC connections. It is longer, because callers have their own timeouts."""
+    """An RPC connection counts as lost after this time without a message. It is longer than `link_silence_s`, because
+    callers have their own timeouts.
+    """
     resume_s: float = 4.0
     """How long a resumable call waits for its caller to reconnect. Longer than `connect_timeout_s`."""
     redial_min_s: float = 0.1

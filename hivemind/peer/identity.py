@@ -97,7 +97,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
     @classmethod
     def load_copy(cls, folder: Path) -> Identity:
-        """Like `load`, but `folder` may be a data directory or a copy of its `identity` folder under any name."""
+        """Read and check the identity in `folder`, which is a data directory or a copy of its `identity` folder under
+        any name.
+        """
         copy = folder / FILE
         return cls._read(copy) if copy.exists() and not (folder / FOLDER).exists() else cls.load(folder)
 

@@ -22,7 +22,7 @@ log = structlog.get_logger()
 _SEND_NOW_BYTES = 64 * 1024
 """Larger frames are left to the link's writer task, because encrypting them would delay the caller."""
 _POSTPONEMENTS_PER_INTERVAL = 8
-"""How many times per ping interval messages may reset the ping timer.
+"""The maximum number of times per ping interval that sending a message resets the ping timer.
 
 A ping can therefore be sent early, by up to the interval divided by this number.
 """

@@ -74,7 +74,7 @@ class ResumableCalls:
     # The caller.
 
     async def call(self, node_id: str, call: OutgoingCall) -> Any:
-        """Make a call as `CallPool.call` does, and resume it if the connection is reset."""
+        """Make an RPC to a peer and return the response, resuming the call if the connection is reset."""
         call.token, began_s = secrets.token_bytes(12), trio.current_time()
         self._awaited.add(call.token)
         try:

@@ -78,7 +78,7 @@ class Services:
         return await call_handler(handler, peer, service, body)
 
     async def stream(self, peer: str, service: str, request: Any, stream: PeerStream, index: int = 0) -> None:
-        """Run a stream handler. Raises `PeerRefusal` as :meth:`call` does.
+        """Run a stream handler. Raises `PeerRefusal`, with the code `internal` for a bug in the handler.
 
         A `PeerUnreachable` for `peer` is not treated as a bug, because it only means that the peer closed the stream.
         """

@@ -141,7 +141,8 @@ class TlsStream(trio.abc.AsyncResource):
             self._feed(await self._read(expected_bytes - _RECORD_BYTES))
 
     def receiving(self, expected_bytes: int = 1) -> Steps[bytes]:
-        """Like `receive_some`, but return a generator of I/O steps to run in a worker thread.
+        """Return a generator of I/O steps that receives the next decrypted data in a worker thread, or b"" at the end
+        of the stream.
 
         No other task may use this connection meanwhile.
         """

@@ -88,9 +88,9 @@ def wait_for_replicas(
     Exits with status 1 after `timeout_s`, or if a replica keeps crashing or listens on the wrong port. Its last log
     lines are printed.
 
-    Set `is_deploy` if no rollout has monitored this version, as for a new app: its replicas must then keep running for
-    the cluster's post-deploy monitoring period. Set `accepts_rollback` if the outcome of a rollback in progress counts
-    as success.
+    Set `is_deploy` if this version was not started by a rollout, as with a new app. A rollout would have monitored the
+    replicas, so they must instead keep running here for the cluster's post-deploy monitoring period. Set
+    `accepts_rollback` if the outcome of a rollback in progress counts as success.
     """
     full = name if connection.namespace is None else f"{connection.namespace}/{name}"
     with explain_interrupt(

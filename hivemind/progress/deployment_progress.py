@@ -14,7 +14,10 @@ _ENDED = ("completed", "failed", "rolled_back")
 
 
 def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeout_s: float) -> str:
-    """Wait for a deployment as `wait_for_rollout` does, and then until the app's replicas have stayed up."""
+    """Wait until a deployment is completed and the app's replicas have stayed up. Return its last message.
+
+    Exits with status 1 if the deployment fails, is rolled back or paused, or after `timeout_s`.
+    """
     message = wait_for_rollout(connection, deployment_id, timeout_s)
     done = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
     is_own = done["namespace"] in (DEFAULT, connection.namespace)

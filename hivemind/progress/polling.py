@@ -28,9 +28,9 @@ class Undecided(SystemExit):
 async def poll_until(look: Callable[[], Awaitable[bool]], timeout_s: float = math.inf) -> None:
     """Call `look` until it returns True, for at most `timeout_s`.
 
-    The client itself waits out outages of its own node. This function retries retryable statuses, as when another node
-    restarts. It raises such an error if it persists for `OUTAGE_S` or until the timeout, because the outcome is then
-    unknown.
+    The API client already waits out outages of the node that it is connected to. This function also retries after
+    retryable HTTP statuses, which occur when another node restarts, for example. If such an error persists for
+    `OUTAGE_S` or until the timeout, it is raised, because the outcome is then unknown.
     """
     problem: ApiError | None = None
     answered_s = trio.current_time()
@@ -52,7 +52,11 @@ async def poll_until(look: Callable[[], Awaitable[bool]], timeout_s: float = mat
 
 
 async def poll_on_events(client: Client, resource: str, look: Callable[[], Awaitable[bool]], timeout_s: float) -> None:
-    """Poll as `poll_until` does, but call `look` only on events for `resource`, or every few seconds."""
+    """Call `look` until it returns True, for at most `timeout_s`.
+
+    `look` is called only on events for `resource`, or otherwise every few seconds. Errors are retried as in
+    `poll_until`.
+    """
     event_seen = trio.Event()
 
     async def listen() -> None:

@@ -113,7 +113,7 @@ class ServiceLines:
     def _print_new_clauses(self, line: StatusLine) -> None:
         """Print the clauses of a status line that have not been printed yet.
 
-        A changed number makes a clause new only if it is the count of ready replicas.
+        A clause that differs only in a number is not printed again, unless that number is the count of ready replicas.
         """
         printed, news = self._printed.setdefault(line.name, set()), list[str]()
         # If a crash makes the deploy fail, the final report has the exit code.
@@ -158,7 +158,8 @@ def _describe_service(service: ServiceProgress) -> StatusLine:
 def _append_replica_counts(text: str, ready: int, wanted: int) -> str:
     """Append the replica counts, as in ``(1 of 3)``, to `text`.
 
-    They are omitted while an app is scaled down, because more ready than desired replicas do not measure progress.
+    The counts are omitted while an app is being scaled down, because it then has more ready replicas than desired,
+    which says nothing about progress.
     """
     return f"{text} ({ready} of {wanted})" if wanted and ready <= wanted else text
 

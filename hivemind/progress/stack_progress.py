@@ -195,7 +195,7 @@ def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
 
 
 def _print_failures(stack: str, deploy: StackDeploy) -> None:
-    """Report a failed deploy as described by a node before version 0.8.0, which names no root cause."""
+    """Print the failures of a deploy from a node before version 0.8.0, which does not report a root cause."""
     click.echo(f"hivemind: deploy {deploy.number} of stack {stack} failed: {deploy.message}", err=True)
     # Deduplicate, because all services that wait for a failed migration report the same replica.
     _print_failed_replicas(

@@ -118,7 +118,7 @@ def _end_unfinished_runs(draft: Draft) -> None:
 
 
 def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
-    """Remove snapshot records, and reset volumes that were not meant to be backed up, so they start empty.
+    """Remove snapshot records, and reset the volumes that were excluded from backups so that they start empty.
 
     Only the replicated state changes; no files are touched.
     """

@@ -43,7 +43,9 @@ class Progress(Struct, frozen=True):
 
 
 async def fetch_progress(data_dir: Path) -> Progress:
-    """Fetch the restore progress from the daemon of `data_dir`. Raises the same errors as `call_own_daemon`."""
+    """Fetch the restore progress from the daemon of `data_dir`. Raises the errors of `call_own_daemon`, such as
+    PeerUnreachable if the daemon does not respond.
+    """
     return msgspec.convert(await call_own_daemon(data_dir, SERVICE, {}), Progress)
 
 

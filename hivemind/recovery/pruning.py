@@ -1,8 +1,8 @@
 """Prune a backup repository from outside its cluster, for a cluster whose own S3 key may not delete.
 
-The cluster keeps running meanwhile. Its newest saved state determines what to keep, and that state's time counts as the
-present: anything started later is kept. The repository's pack files (bundles of backup data) are protected by the
-mechanism that also makes it safe for a former leader to keep pruning.
+The cluster keeps running meanwhile. The cluster's newest saved state determines what to keep. Any backup that was
+started after that state was saved is kept. Deleting pack files (bundles of backup data) is safe during a running
+backup, for the same reason that a former leader may safely keep pruning.
 """
 
 from __future__ import annotations
@@ -214,8 +214,9 @@ def list_expired_wal(
 ) -> list[str]:
     """Return the names of one volume's WAL objects that no base backup needs.
 
-    `lines` are the lineage IDs of the volume's live data at the Unix time `saved_s`. A WAL history that may still be
-    current is kept even without a base backup, because a base backup may be in progress.
+    `lines` identifies the data that the volume had at the Unix time `saved_s`, by lineage ID. That ID changes when the
+    volume's data is replaced. A WAL history that may still be current is kept even without a base backup, because a
+    base backup may be in progress.
     """
     damaged = (each.entry for each in filter(None, map(parse_damage, names)))
     catalog = Catalog(filter(None, map(parse_entry, names)), bases, damaged)

@@ -45,7 +45,7 @@ REPOSITORY_CHECK_INTERVAL_S = 300.0
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
 _RESUMED_FAILURES = 7 * 24
-"""The number of failures for which a backup's partial uploads are kept.
+"""The number of consecutive failures up to which a backup's partial uploads are kept, so that a retry can reuse them.
 
 Retries are hourly, so this is a week.
 """

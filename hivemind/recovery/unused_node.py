@@ -53,7 +53,7 @@ def _list_nonempty_tables(state: State) -> list[str]:
 def set_aside(data_dir: Path) -> None:
     """Move the files of an unused cluster into a new subfolder. The caller must hold the directory's lock.
 
-    Raises the same errors as `require_unused`.
+    Raises ValueError if the cluster is in use, and `backup_file.BACKUP_ERRORS` if its state cannot be read.
     """
     require_unused(data_dir)
     # This order ensures that `require_unused` still accepts the directory after an interruption.

@@ -38,7 +38,7 @@ def select_user_declared_tables(state: State) -> dict[str, Any]:
 
 
 def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-    """Return whether two results of `select_user_declared_tables` differ.
+    """Return whether the user-declared data differs between two results of `select_user_declared_tables`.
 
     Only rows written between the two are compared.
     """

@@ -50,7 +50,7 @@ class _TemplateObject(dict[str, Any]):
 
 
 class _StringWithFields(str):
-    """A string, such as a status, that also has the fields `others`, because Kubernetes has an object there."""
+    """A string that also has fields (`others`), for a value such as a status that is an object in Kubernetes."""
 
     others: Mapping[str, Any]
 
@@ -85,7 +85,7 @@ def parse_template(template: str) -> Template:
 
 
 def _wrap_for_template(own: Any, other: Any) -> Any:
-    """Wrap `own` for use in a template. `other` is the same value with Kubernetes field names, or None."""
+    """Wrap the API value `own` for use in a template. `other` is that value in the Kubernetes layout, or None."""
     if isinstance(own, dict):
         others = other if isinstance(other, dict) else {}
         rest = {name: _wrap_for_template(value, None) for name, value in others.items() if name not in own}

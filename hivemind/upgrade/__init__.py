@@ -1,7 +1,7 @@
 """Rolling cluster upgrades, which bring every node to the Hivemind version of one node, the source.
 
-The source, not the leader, drives the upgrade and stores its record. The reasons are that the source is the only node
-that does not restart, and that older nodes may not support storing the record in the replicated state.
+The source, not the leader, drives the upgrade, because it is the only node that does not restart. It stores the
+upgrade's record on its own disk, because older nodes may not support that record in the replicated state.
 `hivemind/installation` upgrades each individual machine.
 
 inventory.py  queries all nodes for their installed version

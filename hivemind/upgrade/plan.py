@@ -107,7 +107,10 @@ def list_unconfirmed_upgrades(survey: ClusterInventory) -> Iterator[str]:
 
 
 def list_downgrades(survey: ClusterInventory, source: str, program: Installation) -> Iterator[str]:
-    """Yield a message if `program` would be a downgrade, unable to read data stored at a higher feature level."""
+    """Yield a message if installing the version `program` would downgrade a node to a lower feature level.
+
+    That version could not read data that was stored at the higher level.
+    """
     higher = [
         node_id for node_id, each in survey.list_known_installations() if each.feature_level > program.feature_level
     ]

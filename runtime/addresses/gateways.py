@@ -17,8 +17,8 @@ Path = tuple[str, bool]
 _INTERVAL_S = 1.0
 """The interval between pings.
 
-Three missed pings take less time than keepalived waits before a takeover. If a router fails for all nodes, they
-therefore all notice it in time, and no address moves.
+Three missed pings take less time than keepalived waits before a takeover. So if a router fails for all nodes, they all
+lower their priorities before any takeover, and no address moves.
 """
 _MISSES = 3
 

@@ -40,8 +40,8 @@ class Handover:
         on_change: called when `weight` has changed, and at the end.
 
     Attributes:
-        weight: the amount that the handover adds to this node's priority; None to use the normal weight of a node that
-            should not hold the address.
+        weight: the amount that the handover adds to this node's VRRP priority. If it is None, the node gets the usual
+            lowered priority of a node that should not hold the address.
         has_succeeded: whether the successor has taken the address.
         moved: set when a successor has the address, or none was found.
         ended: set when this node has no more connections on the address.

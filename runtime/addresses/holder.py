@@ -327,7 +327,9 @@ class AddressHolder:
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
     def _find_unmanaged_address(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
-        """Return the machine's own copy of the address if it has one that this node's keepalived did not add."""
+        """Return this machine's interface entry for the floating address if something other than this node's keepalived
+        added it, or else None.
+        """
         holding = find_held_address(address, own)
         # Until the previous daemon's saved state is loaded, any address without a subnet may be keepalived's.
         may_be_ours = address in self._instances or self._nursery is None
@@ -447,7 +449,9 @@ class AddressHolder:
         return report
 
     def _list_problems(self, address: str, own: Sequence[OwnAddress]) -> Iterator[str]:
-        """Yield the reasons why this node cannot hold the address, or only as a last resort, worst first."""
+        """Yield the reasons why this node cannot hold the address, or should hold it only as a last resort. The worst
+        reason comes first.
+        """
         row = next((row for row in self._list_eligible_addresses() if row.address == address), None)
         if row is None:
             yield "the node is not a candidate"

@@ -76,7 +76,8 @@ def list_peers(
 
 
 def add_former_peers(peers: tuple[str, ...], site: VrrpSource, before: Instance | None) -> tuple[str, ...]:
-    """Return `peers` plus the most recent other peers of `before`, if that was on the same interface.
+    """Return the VRRP `peers`, extended by the most recent former peers from the previous VRRP instance, `before`.
+    Former peers are added only if that instance was on the same interface.
 
     A node that stops being a candidate while its daemon is down still runs keepalived, which would claim the address as
     soon as it stopped hearing adverts.

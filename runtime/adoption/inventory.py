@@ -51,7 +51,8 @@ class ProjectContainer(Struct, frozen=True, kw_only=True):
         stack: its stack or app, if it belongs to a Hivemind cluster.
         networks: its DNS names, by user-defined network.
         joins: the IDs or names of the containers that it shares namespaces with or links to.
-        mentions: in a `ProjectSurvey`, the DNS names of containers that appear in its variables and arguments.
+        mentions: the DNS names of other containers that appear in its environment variables and arguments. Set only in
+            a `ProjectSurvey`.
         ports: the host ports that it currently publishes.
     """
 

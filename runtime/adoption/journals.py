@@ -1,8 +1,8 @@
 """Finds SQLite journals that would be lost when adopting a compose container.
 
 If a database is mounted as a single file, its journals are in the container's writable layer, which is not copied.
-SQLite removes them on a clean shutdown. Otherwise the database file lacks their commits, or needs them to roll back an
-incomplete one.
+SQLite removes them on a clean shutdown. After an unclean shutdown, the journals may hold commits that the database file
+lacks, or be needed to roll back an incomplete transaction.
 """
 
 from __future__ import annotations

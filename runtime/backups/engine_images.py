@@ -153,9 +153,10 @@ class ImageSaver:
     async def _copy_from_registry(
         self, folder: BlobFolder, request: ImageRequest, found: ImageRef
     ) -> list[tuple[str, int]]:
-        """Copy an image from its registry to the repository, and return the same result as `store_archive`.
+        """Copy an image from its registry to the repository. Return the (digest, size) of its configuration and of each
+        layer.
 
-        This can also raise RegistryError.
+        Raises ArchiveError, StoreError and RegistryError.
         """
         deps, (host, _, path) = self._deps, repository(request.image).partition("/")
         if not (digest := digest_in(request.image) or found.digest):

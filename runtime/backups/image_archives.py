@@ -100,7 +100,7 @@ async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> li
 async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
     """Store a possibly compressed layer, and return its uncompressed digest and size.
 
-    Raises the same errors as `store_archive`.
+    Raises ArchiveError, StoreError and any error from `layer`.
     """
     with translate_archive_errors():
         async with aclosing(iterate_in_thread(_decompress(layer))) as pieces:

@@ -17,7 +17,7 @@ from runtime.volumes.backups.store import StoreError
 class Repositories:
     """Opens backup repositories, and reuses the connections and cache of the backup policy's repository.
 
-    `urls` validates the addresses of S3 endpoints that may not point at the cluster's own nodes.
+    `urls` checks that a restricted S3 endpoint does not resolve to one of the cluster's own nodes.
     """
 
     def __init__(

@@ -82,7 +82,7 @@ def _find_frontend(dockerfile: str) -> str:
 
 
 def list_needed_images(dockerfile: str, args: Mapping[str, str | None], target: str = "") -> list[str]:
-    """Return the `base_images` that the stage `target` needs. The default target is the last stage."""
+    """Return the base images that are needed to build the stage `target`. The default target is the last stage."""
     stages = _parse_stages(dockerfile, args)
     images = _trace_stage_dependencies(stages, target)[1]
     return [image for image in base_images(dockerfile, args) if image in images]

@@ -27,7 +27,8 @@ class PulledBases(Struct, frozen=True, kw_only=True):
         local_only: whether the builder must be blocked from registries, which it would prefer over the cluster's
             images.
         held: the ids of the images from the cluster's own registry, by the names that they must have during the build.
-        foreign: the same for images of a different architecture than the node's.
+        foreign: the ids of the images whose architecture differs from the node's, by the names that they must have
+            during the build.
     """
 
     builder_pulls: bool = False
@@ -92,8 +93,8 @@ class BasePulls:
     async def _pull_base(self, image: str) -> tuple[ImageRef, bool]:
         """Pull a base image, and return (image, whether the engine has a different image under that name).
 
-        Containers find their images by the same names and digests, so the names must keep pointing at the node's own
-        architecture.
+        Running containers look up their images by the same names. After a pull for another architecture, a name must
+        therefore still refer to the image for the node's own architecture.
         """
         wanted = self._find_architecture(image)
         own = ImageRequest(image, self._request.namespace, "always" if self._request.options.pull else "missing")

@@ -12,7 +12,7 @@ _RESERVED_DOMAIN = ".hivemind-build.invalid"
 
 
 class LogMask:
-    """Masks every line of the build secrets and of `others` in log text.
+    """Replaces each line of the build secrets with ``***`` in log text. `others` are additional secret values to mask.
 
     Very short lines are not masked, as in pipeline logs.
     """

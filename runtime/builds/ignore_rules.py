@@ -28,9 +28,9 @@ class _MatchResult(Struct, frozen=True):
 class IgnoreRules:
     """The rules of one ignore file. Paths are relative to the context, with forward slashes.
 
-    The last matching pattern wins, but a directory passes down only the patterns that changed its own result. For
-    example, after ``**/.env``, the exception ``!config`` does not re-include config/.env, since config itself was not
-    ignored.
+    The last matching pattern wins. A pattern that matches a directory also applies to the directory's contents, but
+    only if it changed whether that directory is ignored. For example, after ``**/.env``, the exception ``!config`` does
+    not re-include config/.env, since config itself was not ignored.
     """
 
     def __init__(self, data: bytes = b"", *, separator: str = "/", more: str = "") -> None:

@@ -147,8 +147,8 @@ def _make_interruption_event(node_id: str, error: Exception) -> BuildEvent:
 SUBMIT: StreamingService[[BuildRequest, AsyncIterator[bytes]], RunningBuild] = StreamingService(
     "image.submit_build", _submit_remotely, _respond_to_submission
 )
-"""Receives a context while the client is still sending it, checks its Dockerfile, and builds it. BUILD assumes that
-this check was done.
+"""The RPC that submits a build to a node. The node receives the context while the client is still sending it, checks
+its Dockerfile, and builds it. The BUILD RPC skips this check, and so is only for contexts that were already checked.
 """
 BUILD: StreamingService[[BuildRequest, AsyncIterator[bytes], _Emit], Awaitable[None]] = StreamingService(
     "image.build", _build_remotely, _respond

@@ -171,8 +171,8 @@ async def _receive_input(command: ExecStream, stream: PeerStream, scope: trio.Ca
 async def _cancel_on_disconnect(stream: PeerStream, scope: trio.CancelScope) -> None:
     """Cancel `scope` when the client disconnects.
 
-    This is needed when the command does not read its input, because the end of the input stream is then never read
-    either.
+    A disconnect is normally noticed as the end of the input stream. If the command does not read its input, that end is
+    never reached.
     """
     await stream.left()
     scope.cancel()

@@ -109,7 +109,7 @@ class DataDelivery:
 
     @asynccontextmanager
     async def lend(self, key: str, settings: ContainerSettings) -> AsyncIterator[DeliveredData]:
-        """Like `provide`, for a container that belongs to no task. Its files are removed after the block."""
+        """Write the secret and config files of a container that belongs to no task, and remove them after the block."""
         self._lent.add(key)
         try:
             yield await self.provide(key, settings)
@@ -203,7 +203,7 @@ class DataDelivery:
     ) -> bool:
         """Update one task's files.
 
-        Return whether work remains that no change of the cluster's state will trigger.
+        Return whether the task must be checked again later, even if the cluster's state does not change.
         """
         if task_id in self._lent:
             return False

@@ -44,8 +44,8 @@ class NotInMemory(OSError):
 class MountPoint(Struct, frozen=True):
     """A mounted file system, parsed from a line of /proc/self/mountinfo (see proc_pid_mountinfo(5)).
 
-    `receives` is True for a slave mount: mounts propagate to it from another mount namespace, but that namespace does
-    not see mounts made here.
+    `receives` is True for a slave mount: mounts propagate to it from another mount namespace, but not in the opposite
+    direction.
     """
 
     device: str

@@ -1,7 +1,7 @@
 """Take inventory of a database's WAL archives: which histories and time ranges can be restored.
 
-Each backup schedule has its own archive in its backup target. A *history* is the base backups and WAL from one
-continuous life of the data, and a *span* is a restorable time range within a history.
+Each backup schedule has its own archive in its backup target. A *history* is a database's base backups and WAL between
+two replacements of its data, such as restores or rollbacks. A *span* is a restorable time range within a history.
 """
 
 from __future__ import annotations

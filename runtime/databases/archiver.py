@@ -78,7 +78,8 @@ class _TargetState:
         position: the WAL position up to which the target has the WAL.
         has_base: whether the target has a base backup whose WAL continues without a gap up to `position`.
         is_relisted: whether the target has been listed again since `has_base` was computed.
-        until_s: the Unix time up to which all commits are archived. `complete_s` is the same time on trio's clock.
+        until_s: the Unix time up to which all commits are archived. `complete_s` is the same moment, measured on trio's
+            monotonic clock.
     """
 
     def __init__(self, archive: WalArchive, history: History, catalog: Catalog, timelines: list[Timeline]) -> None:

@@ -60,8 +60,8 @@ class Chunk(Struct, frozen=True, order=True):
     """An archived range of WAL: the bytes from position `start` to `end` of a timeline.
 
     Attributes:
-        until_ms: a Unix time such that the WAL up to `end` contains all commits up to that time, and at least one later
-            commit; 0 if unknown.
+        until_ms: the latest Unix time that this chunk can restore; 0 if unknown. The WAL up to `end` contains all
+            commits up to that time, and at least one later commit.
     """
 
     history: History
@@ -232,7 +232,8 @@ class Catalog:
     """An in-memory index of the objects in a WAL archive and of its schedule's backups.
 
     Attributes:
-        damaged: the entries that have a `DamageMarker` marker. No chain uses them, and they are not `in` the catalog.
+        damaged: the entries that have a `DamageMarker`. No restore chain uses them, and a membership test on the
+            catalog is false for them.
     """
 
     def __init__(self, entries: Iterable[Entry], backups: Iterable[BackupName], damaged: Iterable[Entry] = ()) -> None:

@@ -25,7 +25,9 @@ BLOCKED_S = 8.0
 UNCONFIRMED_S = 15.0
 """How long commits may lack a synchronous standby before an alert. A move or restart takes less time."""
 STARTUP_ALERT_AFTER_S = 120.0
-"""Replaces `UNCONFIRMED_S` while the server is not yet accepting clients, or is initializing its data."""
+"""How long commits may lack a synchronous standby before an alert, while the server is not yet accepting clients or is
+initializing its data.
+"""
 _HELP = "(`hivemind help postgres`)"
 
 

@@ -115,7 +115,7 @@ class DryRuns:
     async def start(
         self, service: Service, observer: WorkContainer, data_path: str, **variables: str
     ) -> AsyncIterator[WorkContainer]:
-        """Start the service's container and yield it once its server accepts connections.
+        """Start the dry-run container and yield it once its server accepts connections.
 
         Raises StartFailed if the server exits or does not start in time.
 

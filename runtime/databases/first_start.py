@@ -55,6 +55,6 @@ def hash_copy_control_file(volume: str, root: Path, directory: str) -> str:
 
 
 async def hash_live_control_file(data: VolumeData, volume: str, directory: str) -> str:
-    """Return the digest of the control file in the volume's live data. See `hash_copy_control_file`."""
+    """Return the digest of PostgreSQL's control file in the volume's live data. Raises VolumeError."""
     live = await data.locate(volume)
     return await trio.to_thread.run_sync(hash_copy_control_file, volume, Path(live.path), directory)

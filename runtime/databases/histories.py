@@ -144,10 +144,11 @@ def _choose_among_summaries(
 
 
 def _find_rolled_back_history(top: _HistorySummary, related: Sequence[_HistorySummary]) -> _HistorySummary | None:
-    """Return the history before `top` if `top` started from a backup or snapshot of it, without replaying WAL.
+    """Return the earlier history that `top` was rolled back from, or None. A rollback starts from a backup or snapshot
+    without replaying WAL.
 
     A restore from the archive starts a new timeline, and undoing a restore returns to the timeline of an earlier
-    history. Neither counts as such a rewind.
+    history. Neither counts as a rollback.
     """
     before = sorted((each for each in related if each.first_s < top.first_s), key=lambda each: each.first_s)
     if not before or (previous := before[-1]).system != top.system:

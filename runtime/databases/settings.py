@@ -49,7 +49,7 @@ def strip_auto_conf(text: str) -> str:
 def render_auto_conf(text: str, data_directory: str, *, limits_slots: bool) -> str:
     """Return the contents of `postgresql.auto.conf` with Hivemind's lines added.
 
-    `data_directory` is an absolute path in the container.
+    `data_directory` is an absolute path inside the container.
     """
     path = f"{MARKER_DIRECTORY}/..{data_directory}/{HIVEMIND_CONF}".replace("\\", "\\\\").replace("'", "''")
     return strip_auto_conf(text) + (f"{_LIMIT}\n" if limits_slots else "") + f"include_if_exists '{path}'\n"

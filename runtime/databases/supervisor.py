@@ -64,7 +64,7 @@ _UNSEEN = "the daemon does not see the server's processes, so it could not relea
 
 
 class SupervisorDeps(Struct, frozen=True, kw_only=True):
-    """The dependencies shared by all server supervisors on a node. See `SyncReplicationDeps`."""
+    """The dependencies shared by all server supervisors on a node."""
 
     fsm: StateMachine
     proposer: Proposer
@@ -147,7 +147,7 @@ class ServerSupervisor:
             nursery.cancel_scope.cancel()
 
     async def _try_to_supervise(self) -> bool:
-        """Run `_supervise` once, and return whether it returned normally.
+        """Supervise the server through one SQL session, and return whether that ended without an error.
 
         Either way, `SyncReplicationFallback` then takes over.
         """

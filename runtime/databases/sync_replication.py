@@ -55,8 +55,8 @@ STALL_S = 5.0
 PLACEHOLDER_STANDBY = f"{PREFIX}nobody"
 """A standby name that matches no receiver. It keeps commits blocked until a real receiver is configured."""
 _RECEIVER_START_TIMEOUT_S = 40.0
-"""How long a receiver may take to start. `STALL_S` applies instead if the receiver blocks commits that could otherwise
-proceed.
+"""How long a WAL receiver may take to start. If waiting for the receiver blocks commits that could otherwise proceed,
+the limit is `STALL_S` instead.
 """
 _TICK_S, _QUICK_TICK_S = 1.0, 0.2
 _MAX_ROUND_AGE_S = 30.0
@@ -146,9 +146,10 @@ def must_wait_for_standby(state: State, app: str) -> bool:
 
 
 def may_commit_without_record(deps: StreamRecordDeps, app: str, attempt: ProposalAttempt) -> bool:
-    """Return whether commits may proceed without a standby although ending their stream in Raft failed.
+    """Return whether commits may proceed without a standby after the attempt to end their WAL stream in Raft failed.
 
-    They may if no mirror would be promoted based on the stale record, or if an admin has accepted that risk.
+    The cluster state then still lists the stream. That is safe if no mirror would be promoted because of the stale
+    record. It is also allowed if an admin has accepted the risk.
     """
     state = deps.get_state()
     database = state.databases.get(app)

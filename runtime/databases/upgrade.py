@@ -43,8 +43,8 @@ log = structlog.get_logger()
 
 _POLL_S = 0.25
 _SPARE_BYTES = 512 << 20
-"""The free space, beyond twice the data size, that a check needs to load rows: the live server shares the storage
-pool.
+"""The extra free space that a trial conversion needs before it loads rows, on top of twice the data size. The margin is
+for the live server, which shares the storage pool.
 """
 
 

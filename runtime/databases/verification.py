@@ -1,8 +1,8 @@
 """Verify a backup schedule's WAL archive by reading it back, to find damage before a restore needs it.
 
 For each restorable time range, the first base backup and all WAL are read. The newest base backup is also read, because
-restores try it first. Other base backups only speed up restores and are skipped. A damaged object gets a `DamageMarker`
-marker, which removes it from the restorable ranges.
+restores try it first. Other base backups only speed up restores and are skipped. A damaged object gets a
+`DamageMarker`, which removes it from the restorable ranges.
 """
 
 from __future__ import annotations

@@ -145,7 +145,9 @@ class Workbench:
         variables: Mapping[str, str],
         like: ContainerSpec | None = None,
     ) -> AbstractAsyncContextManager[WorkContainer]:
-        """Like `open`, but with `mounts` instead of the volume copy, plus the mounts and environment of `like`."""
+        """Yield a helper container with the image and limits of `app` and the given `mounts`. It also gets the mounts
+        and environment of the container spec `like`.
+        """
         container = ContainerSpec(
             name="",
             image="",

@@ -152,7 +152,7 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def writes(self) -> frozenset[str]:
-        """The sources of writable mounts, as in `ContainerState`."""
+        """The volumes and host paths that the container mounts writable."""
         return frozenset(mount.source for mount in self.mounts if mount.kind != "tmpfs" and not mount.read_only)
 
 
@@ -409,7 +409,7 @@ def make_bind_options(path: str) -> dict[str, str]:
 
 
 def find_bound_path(options: Mapping[str, str] | None) -> str:
-    """Return the path in options from `make_bind_options`; "" for all other options."""
+    """Return the host path that a volume's driver options bind-mount; "" if they are not bind options."""
     path = (options or {}).get("device", "")
     return path if options == make_bind_options(path) else ""
 
@@ -624,7 +624,7 @@ class Engine(Protocol):
         """Set the permissions of a volume's directory. `image` is any image that the engine has."""
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:
-        """Create a directory in a volume, unless the path already exists. `image` is as in `set_access`.
+        """Create a directory in a volume, unless the path already exists. `image` is any image that the engine has.
 
         Raises InvalidSpec if a container could not be started with just this directory mounted, or if the path leads
         outside the volume.

@@ -35,7 +35,9 @@ SLICE = "hivemind.slice"
 _BASE_BYTES = 256 << 20
 _MAX_RESERVE_BYTES = 2 << 30
 _PIDS = 4096
-"""Docker takes about 12 threads for each container, and a node has up to 253."""
+"""The automatic reserve of process ids. Docker uses about 12 threads for each container, and a node runs up to 253
+containers.
+"""
 _MIN_FOR_CONTAINERS: Mapping[Controller, int] = {"memory": 64 << 20, "pids": 64}
 """The minimum to leave for containers. A reserve that leaves less is treated as a mistake."""
 _PROPERTIES: Mapping[Controller, str] = {"memory": "MemoryMax", "pids": "TasksMax"}
@@ -179,7 +181,7 @@ class Reserve:
         return limits
 
     async def get_cached_limits(self, placement: CgroupPlacement) -> CombinedLimits:
-        """Return the cached result of `ensure`, or call `ensure` again if that result had problems."""
+        """Return the cached limits of the parent cgroup, or apply the limits again if the last attempt had problems."""
         if self._last and self._last[0] == placement and not self._last[1].problems:
             return self._last[1]
         return await self.ensure(placement)

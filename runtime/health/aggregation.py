@@ -25,11 +25,11 @@ POST_START = "post_start"
 
 
 class Verdict(Struct, frozen=True):
-    """The combined result of a container's checks.
+    """A container's health, combined from the results of all its checks.
 
     `unhealthy` calls for a restart, whereas `unready` only withholds requests. `message` comes from the deciding check,
-    and begins with that check's name unless the container has only a health check. `findings` records the check that
-    has not passed yet, so that earlier checks are not repeated after a daemon restart.
+    and begins with that check's name unless the container has only a health check. `findings` names the check that has
+    not passed yet. After a daemon restart, this lets the checks that had already passed be skipped.
     """
 
     health: Health
@@ -87,7 +87,7 @@ class HealthAggregator:
     The caller runs the checks listed in `due`, and records their results here.
 
     Args:
-        since: the previous verdict. Checks that had already passed by then are not repeated.
+        since: the container's last known health. Checks that had already passed by then are not repeated.
         now_s: the current time, on the same clock as all later calls.
         history: the health records of earlier runs.
     """
@@ -197,8 +197,8 @@ class HealthAggregator:
     def _has_startup_timed_out(self, now_s: float) -> bool:
         """Return whether the startup check has used up both its allowed failures and its allowed time.
 
-        It may be probed more often than its interval, so that containers get traffic soon after starting. That must not
-        shorten the time that they are given.
+        The check may run more often than its interval, so that a container gets traffic soon after starting. The extra
+        probes must not shorten the time that the container has to start.
         """
         rules = self.plan("startup_check").rules
         late_s = rules.start_period_s + rules.interval_s * (rules.unhealthy_threshold - 1)

@@ -45,7 +45,8 @@ class ListenerPollResult(Struct, frozen=True):
     Attributes:
         listens: whether other containers can reach any socket; None if this daemon cannot see the sockets.
         ports: the lowest TCP container ports among the reachable sockets.
-        waiting: the container's verdict while it is still waiting for its inferred ports, otherwise None.
+        waiting: the health status to report while the container has not yet opened the ports inferred for it; otherwise
+            None.
     """
 
     listens: bool | None
@@ -90,7 +91,7 @@ class PortWait(Struct, frozen=True, kw_only=True):
         return sorted(seen if self.is_postgres else seen & {POSTGRES_PORT})
 
     def describe(self, seen: frozenset[int] = frozenset(), *, is_rejecting: bool = False) -> Verdict:
-        """Return the verdict to show while waiting.
+        """Return the health status to report while the ports are not yet open.
 
         `is_rejecting` means that PostgreSQL listens but is still starting.
         """

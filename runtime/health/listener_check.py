@@ -58,7 +58,7 @@ async def watch_listeners(
 async def _evaluate_wait(
     wait: PortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
 ) -> Verdict | None:
-    """Return a verdict that explains what the container is still waiting for, or None if it is ready."""
+    """Return a health status that explains which ports the container has yet to open, or None if it is ready."""
     if not wait.has_opened_all_ports(ports, unchanged_s):
         return wait.describe(ports)
     for port in wait.list_postgres_ports(ports):

@@ -24,7 +24,8 @@ _UNREACHABLE_FOR_S = 3.0
 async def check_ports(
     target: PortTarget, container: ContainerState, *, serves: bool, age_s: float, changed: Callable[[Verdict], None]
 ) -> None:
-    """Probe the ports and call `changed` with each new verdict, until the final healthy verdict `PORTS_OPEN_VERDICT`.
+    """Probe the ports until all accept connections, and call `changed` with each new health status. The last one is
+    `PORTS_OPEN_VERDICT`.
 
     `serves` says whether the container already receives requests, and `age_s` is how long it has been running.
     """

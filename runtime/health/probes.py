@@ -70,7 +70,8 @@ class Probes:
                 return ProbeResult(f"no response within {timeout_s:g} s")
 
     async def run(self, action: ResolvedAction, *, awaits_server: bool = False) -> ProbeResult | None:
-        """Run a lifecycle action once, and return its result as `probe` does.
+        """Run a lifecycle action once and return its result, or None if the container is not running or the engine does
+        not respond.
 
         If a command fails, the message has only its last output line.
 

@@ -50,7 +50,7 @@ class HealthTracker:
         return self.health
 
     def pause_s(self, now_s: float) -> float:
-        """Return the delay before the next probe."""
+        """Return the delay in seconds before the next probe."""
         interval_s = self._rules.interval_s
         if not self._probed:
             return min(interval_s, FIRST_PROBE_S)

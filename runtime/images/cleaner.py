@@ -45,9 +45,9 @@ class ImageCounts(Struct):
 class ImageCleaner:
     """The garbage collector for this node's images.
 
-    It keeps the images that this node's tasks and the cluster's jobs use. Images of earlier app revisions, which a
-    rollback may need, are kept if no registry has them, and the retained deploys' images are otherwise removed only to
-    free disk space.
+    It keeps the images that this node's tasks and the cluster's jobs use. A rollback may need the images of earlier app
+    revisions, so those are kept if no registry has them. If a registry does have the image of a deploy that is retained
+    for rollback, that image is removed only to free disk space.
 
     Args:
         folder: where the image records are stored.

@@ -30,7 +30,7 @@ class NeededImages(Struct, frozen=True):
         again: the images of apps' stored revisions, as a map from normalized name to `(image name, namespace)`. A
             rollback or a new replica can pull them again, so they must stay only if the registry does not have them.
         retained: the images to which stacks can be rolled back, which must work without a registry. They are also
-            listed in `again`: on a full disk, they are kept only if the registry does not have them.
+            listed in `again`, so on a full disk they may still be removed if the registry has them.
     """
 
     now: frozenset[str]

@@ -51,7 +51,7 @@ class ImageRecord(Struct, frozen=True, omit_defaults=True):
         return self.pulled and set(map(reference, names)) <= set(self.tags)
 
     def may_use(self, namespace: str, image: str) -> bool:
-        """Return whether containers of `namespace` may use this image as `image` without checking with a registry.
+        """Return whether containers of `namespace` may use this image under the name `image` without asking a registry.
 
         An image pulled with credentials is private to the namespaces that pulled it. But the same image may also have
         been loaded or tagged on the node under another repository's name, and anyone may use that name. Ids and digests

@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 MAX_LOGS = 200
 MAX_FAILED = 20
-"""The number of newest logs of failed tasks that are deleted last, because users need them most."""
+"""The newest logs of failed tasks, up to this number, are deleted last, because users need them most."""
 MAX_AGE_S = 24 * 3600.0
 CLEAN_S = 3600.0
 MAX_TOTAL_BYTES = 256 * 1024 * 1024
@@ -143,7 +143,9 @@ class RetainedLogs:
     def lines(
         self, container_id: str, *, tail: int | None, since_s: float | None, until_s: float | None
     ) -> AsyncIterator[LogLines]:
-        """Iterate over a retained log, which must exist (see `has`). The arguments are as for `Engine.logs`."""
+        """Iterate over the last `tail` lines (None for all) of a retained log between `since_s` and `until_s`. The log
+        must exist.
+        """
         folder = self._folder / container_id
         found = LogIterator(folder, lambda: False, tail=tail, since_s=since_s, until_s=until_s, follow=False)
         return _RetainedLines(folder, found)

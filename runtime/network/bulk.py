@@ -94,7 +94,8 @@ def with_idle_timeout(steps: Steps[T], idle_s: float) -> Steps[T]:
 
 
 async def transfer_in_event_loop(steps: Steps[T]) -> T:
-    """Like `transfer`, but on the event loop: for small amounts of data, and for unauthenticated clients.
+    """Run `steps` on the event loop and return its result. This is for small amounts of data, and for unauthenticated
+    clients.
 
     A TooSlowError ends the transfer.
     """

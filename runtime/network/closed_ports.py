@@ -53,7 +53,7 @@ class ClosedPorts:
         self._failed_once.add(port)
 
     async def add_port_holder_to_message(self, port: PublishedPort) -> None:
-        """After `failed`, add the container that occupies the port to the port's message."""
+        """Add the container that occupies a port to that port's recorded failure message."""
         message = self._closed.get(port)
         holder = await self._find_holder(port) if message and self._find_holder else ""
         if holder and self._closed.get(port) == message:

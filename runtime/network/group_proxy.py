@@ -31,7 +31,9 @@ The kernel keeps a silent client's conntrack entry for 30 s. After that, the sam
 """
 _Address = tuple[str, int]
 _Flow = tuple[socket.socket, int, _Address, reply_source.Ancillary]
-"""The key of a UDP flow: the socket, the port number, the client, and the local address that the client sent to."""
+"""The key of a UDP flow: the socket, the port number, the client's address, and the local address that the client sent
+to.
+"""
 
 
 class _Redirect:

@@ -102,9 +102,9 @@ class Mesh:
         has_ipv6: whether ports published on all addresses are also opened for IPv6.
         problems: the frontends that currently cannot be opened, with the error message.
         taken: the published ports in `problems` that another program holds.
-        taken_for_good: `taken`, excluding ports at `ALL_IPV6` and group ports in the kernel's ephemeral range. Such
-            conflicts must not keep an app from running: on every node, some ports of a large range are in use as
-            ephemeral ports.
+        taken_for_good: the ports in `taken` that the scheduler must avoid. IPv6 sockets (`ALL_IPV6`) and group ports in
+            the kernel's ephemeral range are excluded, since those conflicts must not keep an app from running: on every
+            node, some ports of a large range are in use as ephemeral ports.
         open_ports: the single ports that are open now, and the groups that have a socket on the overlay's gateway
             address.
         proxied: for each frontend that the kernel can redirect to this proxy, the proxy's port on the overlay's gateway
@@ -163,11 +163,11 @@ class Mesh:
         services.serve_stream(SERVICE, self._server.handle)
 
     async def proxied_changed(self) -> None:
-        """Wait until `proxied` changes."""
+        """Wait until the set of frontends that the kernel can redirect to this proxy (`proxied`) changes."""
         await self._proxied_changed.wait()
 
     async def taken_changed(self) -> None:
-        """Wait until `taken` changes."""
+        """Wait until the set of published ports that other programs hold (`taken`) changes."""
         await self._taken_changed.wait()
 
     def has_opened(self, port: int, ipv6: bool = False) -> bool:
@@ -310,9 +310,9 @@ class Mesh:
         """Return whether this node needs a userspace listener for the frontend.
 
         Published ports are opened even if the kernel balances them: the socket gets only the traffic that the kernel
-        cannot redirect. But a daemon that binds a single address publishes no port on any other address, except a
-        floating IP address (one that moves between nodes). The listener of a group is its single gateway socket, to
-        which the kernel redirects all the group's ports.
+        cannot redirect. If the daemon binds a single address, it opens ports only on that address and on floating IP
+        addresses (which move between nodes). The listener of a group is its single gateway socket, to which the kernel
+        redirects all the group's ports.
 
         A port in `host` mode stays closed while this node has no replica, so that the kernel refuses clients and
         external load balancers notice.

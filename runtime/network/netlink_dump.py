@@ -35,7 +35,7 @@ def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
 
 
 def dump_over_socket(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
-    """Like `dump`, but over an already open socket."""
+    """Send a dump request over an already open netlink socket, and return the response bodies."""
     request = message(kind, body, DUMP)
     bodies: list[bytes] = []
     for _ in range(_MAX_ATTEMPTS):

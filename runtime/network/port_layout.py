@@ -23,7 +23,7 @@ MIN_GROUP_PORTS = 32
 """The minimum size of a port group. Fewer ports remain single frontends, each balanced separately."""
 
 Variant = tuple[App, AppSpec]
-"""An app paired with a spec that represents one of the distinct port lists among the app's revisions."""
+"""An app paired with the spec of one of its revisions. Revisions with the same ports share one such pair."""
 _Key = tuple[bool, str, str, int]
 """The key of a frontend port: whether it is virtual, its address, its protocol and its number."""
 _PortOffsets = tuple[int | None, ...]

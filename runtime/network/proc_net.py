@@ -40,7 +40,7 @@ def parse_listening_tcp_ports(
 def parse_listening_udp_ports(
     lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _accept_any_port
 ) -> Iterator[PublishedPort]:
-    """Like `parse_listening_tcp_ports`, but for the lines of /proc/net/udp or udp6."""
+    """Yield the bound UDP ports that conflict with binding to `bind`, from the lines of /proc/net/udp or udp6."""
     for line in lines:
         _, local, _, state, *_ = line.split()
         if state == _UNCONNECTED and matters(int(local[-4:], 16)):

@@ -68,7 +68,8 @@ def restrict_to_node(route: Route, node_id: str) -> Route:
     """Return the route as served by `node_id`: for a port in `host` mode, only that node's own replicas remain.
 
     A userspace proxy would hide the client's address from those replicas, so the balancing policy is replaced by the
-    closest one that the kernel supports. Only the PROXY protocol is kept, because it passes the address on by itself.
+    closest one that the kernel supports. The exception is a policy with the PROXY protocol, which is kept because that
+    protocol passes the client's address on.
     """
     if not route.exposure.is_local:
         return route

@@ -86,8 +86,8 @@ def _parse_cdi_file(path: Path) -> dict[str, frozenset[str]]:
 def map_device_units(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
     """Map each CDI device name to the allocatable units that it covers.
 
-    A unit is a single device, such as one GPU. A name covers each unit of the same kind whose device files are all
-    among the name's own device files.
+    A unit is a single device, such as one GPU. A name such as ``nvidia.com/gpu=all`` can cover several units. It covers
+    a unit of the same kind if it includes all of that unit's device files.
     """
     offer = {}
     names = sorted(files, key=lambda name: (name.endswith(f"={ALL}"), len(files[name]), len(name), name))

@@ -22,8 +22,8 @@ CHECK_INTERVAL_S = 2.0
 MIN_FREE_SHARE, MIN_FREE_BYTES = 0.05, 5 << 30
 """A disk is full if its free space is below 5 % or 5 GiB, whichever is smaller.
 
-This leaves space for the Raft log until a program that writes 1 GiB per second is noticed. The kubelet uses 10 % and 15
-%, which would declare large disks full with hundreds of GiB free.
+Even if a program writes 1 GiB per second, the Raft log then still has space when the full disk is noticed. The kubelet
+uses 10 % and 15 %, which would declare large disks full with hundreds of GiB free.
 """
 MIN_FREE_FILES_SHARE, MIN_FREE_FILES = 0.005, 5_000
 """The corresponding limits for free inodes. An image has thousands of files."""

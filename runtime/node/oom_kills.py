@@ -30,7 +30,8 @@ _KILL = re.compile(
 )
 """Matches a machine-wide OOM kill in the kernel log.
 
-Records with a priority above 7 come from user programs. Kills at a cgroup's limit start with "Memory cgroup" instead.
+It excludes records with a priority above 7, which come from user programs. It also excludes kills at a cgroup's limit,
+which start with "Memory cgroup".
 """
 _RECORD_BYTES = 8192
 
@@ -119,7 +120,7 @@ class _CgroupV2OomWatch:
 
 
 class _CounterV1:
-    """The cgroup v1 equivalent of `_CgroupV2OomWatch`, which also triggers on the limits of parent groups.
+    """Detects when a cgroup v1 group, or one of its parent groups, reaches its memory limit.
 
     Version 1 has no counter, only a notification.
     """

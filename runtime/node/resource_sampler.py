@@ -21,7 +21,9 @@ log = structlog.get_logger()
 SAMPLE_S = 5.0
 """The sampling interval: about the time in which gossip reaches all nodes. A sample takes about 0.2 ms."""
 NODES_PER_SAMPLE = 20
-"""In larger clusters, nodes publish only some samples, so that each receives at most this many per interval."""
+"""The maximum number of samples that a node receives per interval. In larger clusters, nodes publish only some of their
+samples.
+"""
 HISTORY_LENGTH = 120
 MAX_PACKED_BYTES = 256
 

@@ -19,8 +19,8 @@ class PeerStream(Protocol):
     (`runtime.network.bulk.transfer`). Only one of them may run at a time, and nothing else may use the stream
     meanwhile.
 
-    `left` returns when the other side has closed the stream, even if input from it is still unread. However, it cannot
-    return before the data that the other side's kernel is still sending has been received, unless that side called
+    `left` returns when the other side has closed the stream, even if input from it is still unread. However, any data
+    that the other side's kernel has yet to send must arrive first. The other side can avoid that delay by calling
     `discard_unsent`.
     """
 

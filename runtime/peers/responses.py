@@ -91,7 +91,9 @@ class ErrorFamily(Struct, frozen=True):
         return response
 
     async def require(self, frames: FrameReader, node_id: str) -> Response:
-        """Read the next frame as `read` does, but raise `unreachable` at the end of the stream."""
+        """Read the next `Response` from a stream, and raise its error if it has one. Raises `unreachable` at the end of
+        the stream.
+        """
         if (response := await self.read(frames, node_id)) is None:
             raise self.unreachable(f"node {node_id} closed the connection without a response")
         return response

@@ -90,7 +90,9 @@ _ALL = CheckoutOptions()
 
 
 class ExtraFailed(CheckoutFailed):
-    """A submodule or an LFS file could not be fetched. `extra` is the field of `CheckoutOptions` that would skip it."""
+    """A submodule or a Git LFS file could not be fetched. `extra` names the field of `CheckoutOptions` that turns that
+    feature off.
+    """
 
     def __init__(self, extra: str, message: str) -> None:
         super().__init__(message)
@@ -132,7 +134,9 @@ class Repository:
     async def check_out(
         self, branch: str, known: Commit | None, folder: Path, show: Show, extras: CheckoutOptions = _ALL
     ) -> Commit:
-        """Check out a commit into the empty `folder`: the commit or tag `known`, or else the branch's newest commit."""
+        """Check out a commit into the empty `folder`. `known` is the commit or tag to use; without it, the branch's
+        newest commit is used.
+        """
         tag = "" if known is None else known.tag
         named = f"refs/tags/{tag}" if tag else f"refs/heads/{branch}"
         commit = await self.check_out_ref(named if known is None else known.hash or named, folder, show, extras)

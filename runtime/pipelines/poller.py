@@ -82,8 +82,8 @@ def _assign_by_name_hash(able: Sequence[str], pipeline: Pipeline) -> str:
 def build_run_command(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
     """Return the command that starts a run for `found`, the newest commit or tag.
 
-    Returns None if a run for `found` has already started, or if the latest run is in progress and has not chosen its
-    commit yet, because that run may still build `found`.
+    Returns None if a run for `found` has already started. Also returns None if the latest run is in progress and has
+    not chosen its commit yet, because that run may still build `found`.
     """
     latest = runs_of(state, pipeline.name)[-1:]
     if pipeline.newest == (found.tag or found.hash) or any(

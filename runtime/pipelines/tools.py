@@ -103,8 +103,8 @@ def open_repository(
 ) -> Repository:
     """Return the git repository at `url`, using `login` as an access token or an SSH key.
 
-    `host_keys`, `pin` and `way_out` are passed to DeployKey. Raises CheckoutFailed if `login` is the wrong kind of
-    credential for the URL.
+    For SSH, `host_keys` are the trusted host keys, `pin` stores a new one, and `way_out` tells the user how to accept a
+    changed one. Raises CheckoutFailed if `login` is the wrong kind of credential for the URL.
     """
     if parse_ssh_address(url) is None:
         if is_private_key(login):

@@ -174,7 +174,7 @@ def iter_report_files(archive: bytes) -> Iterator[tuple[str, bytes]]:
 def read_reports(archive: bytes, hide: Callable[[str], str] = str) -> tuple[list[CaseCounts], list[str]]:
     """Parse the JUnit reports in `archive`. Return the counts of each, and a message for each invalid report.
 
-    `hide` masks secrets; see `junit.read`. Raises TarError.
+    `hide` masks secrets in test names and failure messages. Raises TarError.
     """
     counts, problems = [], []
     for name, data in iter_report_files(archive):

@@ -174,8 +174,8 @@ def _prepare(
 ) -> tuple[RouteTarget, bytes, dict[str, dict[str, str]], list[Backend]]:
     """Compute the cacheable inputs for one route's configuration.
 
-    Returns the route with its tenant set, its digest, its replicas' addresses, and the replicas that need the daemon's
-    relay.
+    Returns four values: the route with its tenant filled in, a hash of its inputs, its replicas' addresses, and the
+    replicas that HAProxy can reach only through the daemon.
     """
     completed = target if tenant == target.tenant else replace(target, tenant=tenant)
     return completed, _hash_route_inputs(target, access, certificate), *_map_replica_addresses(node, [target], overlay)

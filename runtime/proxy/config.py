@@ -69,7 +69,9 @@ TUNNEL_TIMEOUT_S = 3600
 OLD_GUARDS_S = 3600
 """How long after a reload existing connections may still use the previous configuration's access restrictions."""
 GUARDS = "guards.list"
-"""The file that holds the lines of `Config.guards`. Each HAProxy worker can be asked which lines it has loaded."""
+"""The file that lists the routes and their access restrictions (`Config.guards`). Each HAProxy worker can be asked
+which lines it has loaded.
+"""
 TUNNELS = "tunnels"
 """The HAProxy stick table that counts the open WebSockets of each replica."""
 _COUNT_TUNNELS = f"http-response track-sc1 srv_name table {TUNNELS} if {{ status 101 }}"
@@ -433,7 +435,7 @@ def _deduplicate_routes(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dic
 def _list_access_restrictions(
     targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, AllowedClients]
 ) -> Iterator[str]:
-    """Yield the lines of `Config.guards`.
+    """Yield the lines that list each served route and its access restrictions.
 
     A route's access restriction is also listed for the routes that would receive its requests if it were absent.
     """
@@ -775,7 +777,8 @@ def _admission_rules(
 ) -> Iterator[str]:
     """Yield the first rules of a backend.
 
-    Only these rules also apply to a request that `holding` has queued until a replica was ready and then resent.
+    A request may be queued until a replica is ready, and then resent. A resent request passes through these rules
+    again, but skips the later `http-request` rules.
     """
     route = target.route
     if route.hsts is not None:

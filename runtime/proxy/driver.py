@@ -124,8 +124,9 @@ class ProxyDriver:
     """Keeps this node's HAProxy in sync with the routes in the replicated state.
 
     Args:
-        bind: the address of the daemon; see `expand_bind_address`.
-        api, secret, token_key: as in `ProxyNodeFacts`.
+        bind: the address that the daemon binds.
+        api, secret, token_key: the URL of this node's API, a lookup of secret values, and a function that returns the
+            key for the API's tokens.
         to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
         gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
         requests: the path of the access log.
@@ -380,7 +381,7 @@ class ProxyDriver:
         return None if self._serving is None else self._serving.config
 
     async def wait_for_route_change(self, seen: int) -> None:
-        """Block until the counter `news` differs from `seen`."""
+        """Block until the counter of route changes (`news`) differs from `seen`."""
         while self.news == seen:
             await self._has_news.wait()
 

@@ -1,9 +1,8 @@
 """Generates the HAProxy Lua script for durable responses. Does no I/O.
 
 With durable responses, a successful response to a write is delayed until the daemon confirms that the write is
-replicated. A byte of such a response is sent only after a confirmation that was requested after the byte arrived,
-because some apps send the headers first and write later. For a large response, only the headers and the last
-`_TAIL_BYTES` are delayed.
+replicated. Some apps send the headers first and write later. So each part of the response needs a confirmation that was
+requested after that part arrived. For a large response, only the headers and the last `_TAIL_BYTES` are delayed.
 
 A Lua action holds the headers, and can still replace them with an error. A Lua filter holds the body, and can only
 abort. A filter slows every request of its backend, so writes use a separate copy of the route's backend. The module
@@ -28,8 +27,9 @@ TIMEOUT_S = 55
 SKIP_RETRY_IF_BUSY = "http-request disable-l7-retry if { be_sess_rate gt 1000 }"
 """Disables retries on busy routes.
 
-To retry a read, HAProxy copies its buffer, which costs a fifth of peak throughput. On a busy route, connections are
-idle only briefly, so a read that fails on an idle connection is no worse than the failure of the requests in progress.
+To retry a read, HAProxy copies its buffer, which costs a fifth of peak throughput. Retries mainly help reads that fail
+on an idle connection. On a busy route, connections are idle only briefly, so such a failure is no worse than that of
+the requests already in progress.
 """
 _SUFFIX = ":writes"
 _TAIL_BYTES = 16384

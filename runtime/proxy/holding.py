@@ -37,7 +37,7 @@ header.
 MAX_PER_ROUTE = 1000
 MAX_PER_NODE = 4000
 _FAIR_SHARE = 50
-"""Once half of the node's limit is used, only routes with fewer held requests than this may hold more."""
+"""A per-route limit on held requests. It applies once half of the node's overall limit is used."""
 _SOCKET = "hold.sock"
 _DEADLINES = "deadlines.map"
 """Map file from each backend to the deadline of the first request in its current hold."""

@@ -185,7 +185,7 @@ def _render_group_check(route: HttpRoute, folder: Path) -> Iterator[str]:
 
 
 def _render_login_code_rules() -> Iterator[str]:
-    """Yield the rules that respond to every request with a login code, so that no code reaches the app.
+    """Yield the rules that respond to every request that carries a login code, so that no code reaches the app.
 
     None of the responses can start a redirect loop.
     """

@@ -202,9 +202,9 @@ def _render_regsub_chain(folds: Sequence[tuple[str, str]]) -> str:
 
 
 def _render_lookup_key_rules(variable: str, path: str, condition: str) -> Iterator[str]:
-    """Yield rules that set `variable` to the request's `make_path_map_key`.
+    """Yield the rules that set `variable` to the request's lookup key for the path map.
 
-    They also set `variable`_accept_any_port to its wildcard's key.
+    They also set the same variable with the suffix ``_any`` to the lookup key for the wildcard domain.
     """
     yield _set_var_rule("hex", f"{path},bytes(0,{_MAX_KEY_PATH_BYTES}),hex", condition)
     yield _set_var_rule(variable, "var(txn.host),concat(/,txn.hex,2F.)", condition)

@@ -9,7 +9,9 @@ from runtime.proxy.route_targets import RouteTarget
 _MAX_REASON_CHARS = 300
 _MAX_DETAILED_CHARS = 4000
 _MAX_REPORT_CHARS = 16_000
-"""Limits in characters. Once the report exceeds `_MAX_DETAILED_CHARS`, further domains get only a generic reason."""
+"""Size limits of the problem report, in characters. Once the report exceeds `_MAX_DETAILED_CHARS`, further domains get
+only a generic reason.
+"""
 
 
 async def bisect_rejected_targets(

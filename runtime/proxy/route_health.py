@@ -59,8 +59,8 @@ class RouteHealthTracker:
 
     Attributes:
         has_worked: whether the route has ever responded successfully.
-        verdict: the current failure, or None if healthy. A persistent verdict keeps its wording until it ends, because
-            each change costs a Raft log entry.
+        verdict: the current failure, or None if healthy. The message of a persistent failure stays unchanged until the
+            failure ends, because each change costs a Raft log entry.
     """
 
     def __init__(self, *, has_worked: bool = False, verdict: RouteFailure | None = None) -> None:

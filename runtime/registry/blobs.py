@@ -61,7 +61,9 @@ class Blobs:
             return None
 
     def keep(self, digest: str) -> int | None:
-        """Return the blob's size as `size` does, and restart its grace period because an incoming image needs it."""
+        """Return the blob's size in bytes, or None if it is missing. Also restart its deletion grace period, because an
+        incoming image needs it.
+        """
         try:
             clock.touch(self.path(digest))
         except FileNotFoundError:

@@ -148,9 +148,9 @@ class Content:
     async def size(self, namespace: str, digest: str, *, from_manifest: bool = False) -> int | None:
         """Return a blob's size, or None if the namespace has no such blob or no node that has it responds.
 
-        On success, the namespace may use the blob for a while even if its image is deleted, because a pushing engine
-        does not upload blobs that already exist. If `from_manifest` is true, a size from a manifest that this node has
-        read is used instead of asking another node.
+        On success, the namespace keeps access to the blob for a while, even if the blob's image is deleted. A pushing
+        engine relies on this, because it skips the upload of blobs that already exist. If `from_manifest` is true, a
+        size from a manifest that this node has read is used instead of asking another node.
         """
         holders = self._find_holders_if_allowed(namespace, digest)
         if holders is None:

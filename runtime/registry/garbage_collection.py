@@ -74,7 +74,8 @@ def get_repository(key: str) -> str:
 
 
 def plan_copies(state: State, node_id: str, now_s: float) -> Iterator[PendingCopy]:
-    """Yield the copies that `node_id` must make: under-replicated images for which it is the first ready holder.
+    """Yield the under-replicated images that `node_id` must copy to other nodes. Of the ready nodes that store an
+    image, the first is responsible.
 
     Copies on restarting nodes still count. Copies on removed nodes are replaced immediately.
     """

@@ -1,8 +1,8 @@
 """Stops the replicas of deleted apps in reverse dependency order.
 
 A replica's stop signal is delayed until the deleted apps that depend on it have exited. For apps that still exist, the
-leader orders the stops. It cannot do that for a deleted app by keeping its replicas in the desired state, because a new
-app with the same name would adopt them.
+leader orders the stops. The leader does so by keeping their replicas in the desired state. That cannot work for a
+deleted app, because a new app with the same name would adopt those replicas.
 """
 
 from __future__ import annotations

@@ -111,9 +111,9 @@ class ImageBackups(Protocol):
 class _PullKey(Struct, frozen=True):
     """The key under which concurrent pulls are shared.
 
-    It includes the credentials, because a namespace could otherwise obtain another namespace's private images. A
-    request without credentials includes its `namespace` instead, which decides whether it may use an image that is
-    already on the node.
+    It includes the credentials, because a namespace could otherwise obtain another namespace's private images. For a
+    request without credentials, the key includes the `namespace` instead. The namespace decides whether the request may
+    use an image that is already on the node.
     """
 
     image: str

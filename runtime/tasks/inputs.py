@@ -71,7 +71,9 @@ class TransferChanged(Struct, frozen=True):
 
 
 class Fenced(Struct, frozen=True):
-    """The replica's fence has opened or closed. It is closed, and drops packets, while a volume lease is expired."""
+    """The replica's fence has opened or closed. A closed fence drops the replica's packets while the lease on one of
+    its volumes is expired.
+    """
 
     is_closed: bool
 

@@ -398,8 +398,8 @@ class TaskLifecycle:
     def _resumes_after_interruption(self) -> bool:
         """Whether a container that stopped with its engine or machine is started again as part of the same run.
 
-        The restart policy covers only programs that exit on their own. Regardless of the policy, a replica would be
-        replaced if its node stayed down, so it is also restarted when its node comes back.
+        The restart policy covers only programs that exit on their own. If the node stayed down, the cluster would
+        replace the replica whatever the policy. So the replica is also restarted when the node comes back.
         """
         return self._task is not None and not self._runs_once
 

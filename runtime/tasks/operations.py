@@ -223,8 +223,7 @@ class Operations:
     def _drop_unmounted_volumes(self, operation: Start) -> AppSpec:
         """Return the spec with only the volumes that the existing container mounts.
 
-        An anonymous volume that still waits for this container's data is mounted only by the containers that replace
-        it.
+        An anonymous volume into which this container's data has yet to be copied is mounted only by later containers.
         """
         spec = self._add_claimed_volumes(operation.task_id, operation.spec)
         own = [mount for mount in spec.volumes if not self._anonymous.awaits_data(mount.name)]

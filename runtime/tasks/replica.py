@@ -55,7 +55,9 @@ Members = Mapping[str, ContainerLifecycle]
 
 
 class NetworkNamespace(Struct, frozen=True):
-    """The network namespace of one run of the holder container."""
+    """The network namespace of one run of the holder, the pause container whose network the replica's containers
+    share.
+    """
 
     engine_id: str
     started_at_s: float
@@ -189,7 +191,7 @@ class ReplicaSequencer:
         return any(other in members and (_is_alive(members[other]) or not members[other].idle) for other in later)
 
     def is_cut_off(self, members: Members) -> bool:
-        """Return whether the main container is running although its own or a sidecar's network is gone."""
+        """Return whether the main container is running although it, or a sidecar, has lost its network namespace."""
         main = members.get(MAIN)
         if main is None or not _is_alive(main) or self.network is None:
             return False
@@ -204,9 +206,10 @@ class ReplicaSequencer:
     def statuses(self, members: Members) -> dict[str, TaskStatus]:
         """Return the statuses of the init containers and sidecars, to report to the cluster.
 
-        They carry no addresses, since those belong to the replica. The holder is included while the replica has lost
-        its network, so that the replica gets no requests. It is also included while the main container is not running,
-        because firewall rules and DNS need the address for the other containers.
+        They carry no addresses, since those belong to the replica. The status of the holder (pause container) is
+        included in two cases. One is while the replica has lost its network, so that the replica gets no requests. The
+        other is while the main container is not running, because firewall rules and DNS need the address for the other
+        containers.
         """
         known = self.desired.task.containers
         statuses = {name: members[name].status if name in members else known.get(name) for name in self.specs}

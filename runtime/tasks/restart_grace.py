@@ -67,7 +67,9 @@ class RestartGrace:
         return []
 
     def annotate(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> Verdict:
-        """Return `verdict`, with an explanation of the grace period appended to its message if one applies."""
+        """Return the health check result `verdict`, with an explanation of the grace period added to its message if one
+        applies.
+        """
         if not self._grace_applies(verdict, spec, container):
             return verdict
         return replace(verdict, message=f"{verdict.message}{_NOTE}{'' if self._has_passed else _SLOW_START}")

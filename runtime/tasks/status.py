@@ -107,8 +107,8 @@ def enter_stop_state(status: TaskStatus, state: TaskState) -> TaskStatus:
 def is_unseen_exit(status: TaskStatus, container: ContainerState | None, *, once: bool) -> bool:
     """Return whether the container exited before the agent saw it running.
 
-    After a failed start, the container still shows the exit of its previous run, which does not count. A container that
-    starts only `once` has no previous run.
+    After a failed start, the container still shows the exit of its previous run, which does not count. If `once` is
+    true, the container is never restarted, so it has no previous run.
     """
     if container is None or container.status not in ("exited", "dead"):
         return False

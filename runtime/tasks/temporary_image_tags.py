@@ -4,9 +4,9 @@ The engine's builder finds a base image only under the name in the Dockerfile, a
 tags. During a build, a tag such as ``nginx:1`` may therefore point to one namespace's image from the cluster's
 registry.
 
-Invariant: a reassignment is on disk from before the tag changes until it is restored. If the daemon is killed during
-the build, or the engine fails at its end, the tag thus stays protected, and is restored before any pull or build uses
-it.
+Invariant: a reassignment is recorded on disk before the tag changes, and the record stays until the tag is restored. If
+the daemon is killed during the build, or the engine fails at its end, the tag thus stays protected, and is restored
+before any pull or build uses it.
 """
 
 from __future__ import annotations

@@ -38,8 +38,9 @@ from runtime.volumes.sync.sync_base import migrate_sync_record
 log = structlog.get_logger()
 
 SETTLE_S = 60.0
-"""How long a newly filled copy may lack a record before it is reported as retained. This node may apply the record's
-log entry later than the proposing node, or a new leader may commit it after the proposer gave up.
+"""How long a newly filled volume copy may be missing from the cluster state before it is reported as retained. Its log
+entry may be late: this node may apply it later than the proposing node, or a new leader may commit it after the
+proposer gave up.
 """
 _MAX_COPIES_PER_REPORT = 200
 

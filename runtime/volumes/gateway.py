@@ -42,7 +42,8 @@ _COPY_TIMEOUT_S = 7 * 86400.0
 class BackupRequest(Struct, frozen=True, omit_defaults=True):
     """Asks a node for an archive of volume `name`.
 
-    For `moving` and `kept`, see `VolumeData.backup`. Older versions ignore both.
+    `moving` means that the volume is moving to another node, so new containers must wait. `kept` is the engine name of
+    a retained copy to read instead of the live copy. Older versions ignore both.
     """
 
     name: str
@@ -103,7 +104,11 @@ class UndoSyncRequest(Struct, frozen=True):
 
 
 class FileRequest(Struct, frozen=True, omit_defaults=True):
-    """A path in the volume `name`. `version` and `in_place` are for writing; see `browsing.write_file`."""
+    """A path in the volume `name`.
+
+    For writes, `version` is the version that the existing file must have, and `in_place` overwrites the file instead of
+    renaming over it.
+    """
 
     name: str
     path: str
@@ -138,8 +143,8 @@ class KeptChanges(Struct, frozen=True):
 LIST_KEPT = Service("volume.list_kept", KeptSelection, KeptChanges, _READ_TIMEOUT_S, VOLUME_ERRORS)
 PACK_KEPT = declare_download("volume.pack_kept", KeptSelection, VOLUME_ERRORS)
 RECOVER_KEPT = Service("volume.recover_kept", KeptSelection, int, _COPY_TIMEOUT_S, VOLUME_ERRORS)
-"""Copies missing files from a retained copy back to the volume, and returns their number. `KeptFiles` serves this and
-the two preceding services on the copy's node.
+"""Copies missing files from a retained copy back to the volume, and returns their number. On the copy's node,
+`KeptFiles` serves this service and those that list and download the files.
 """
 LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_S, VOLUME_ERRORS)
 READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
@@ -172,8 +177,9 @@ SYNC = declare_upload("volume.sync", SyncRequest, SyncReport, VOLUME_ERRORS, Arc
 class VolumeGateway:
     """Streams volume data to and from any node, and serves this module's peer services.
 
-    All methods raise VolumeError. After `restore` or a service that returns ArrivedData, the caller must record the new
-    copy, if any, in the cluster and then call ARRIVED. An unrecorded copy is retained as an unused ("kept") copy.
+    All methods raise VolumeError. A restore, copy or move may create a new volume copy, which it returns as
+    ArrivedData. The caller must record that copy in the cluster, and then call the service ARRIVED. An unrecorded copy
+    is retained as an unused ("kept") copy.
     """
 
     def __init__(self, nodes: Nodes, local: VolumeData, backups: VolumeBackups) -> None:

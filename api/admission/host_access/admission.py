@@ -110,7 +110,7 @@ def authorise_restricted_values(
 
 
 def _list_cluster_checked_fields(value: Struct) -> set[str]:
-    """Return the fields that the cluster itself rejects in hard-isolated tenants when it applies the command.
+    """Return the fields that the state machine itself rejects for tenants with hard isolation.
 
     They are left to the cluster, so that the audit log records the rejection.
     """
@@ -270,7 +270,7 @@ def _check_pipeline_update(state: State, author: RequestAuthor, command: command
 def _check_webhook_change(state: State, author: RequestAuthor, command: commands.SetPipelineHook) -> None:
     """Authorize a change to a pipeline's webhook.
 
-    Anyone with the webhook's secret can start previews of any commit, and make an app's pipeline build that commit.
+    Anyone with the webhook's secret can start previews of any commit, and can make an app's pipeline build any commit.
     """
     known = state.pipelines.get(command.name)
     if known is not None and author.reach.holds(known.namespace):

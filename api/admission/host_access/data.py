@@ -141,7 +141,7 @@ def _authorise_cluster_readers(state: State, author: RequestAuthor, row: Version
 
 
 def _authorise_deploy_record_write(state: State, author: RequestAuthor, row: Secret, field: str) -> None:
-    """Restrict direct writes to the secrets in which deploys keep their records.
+    """Restrict direct writes to the secrets in which the server stores its records of deploys.
 
     A directly written record would bypass the checks of the deploy that it claims to come from.
     """

@@ -35,7 +35,8 @@ def authorise_schedule(state: State, identity: Identity, spec: BackupSpec) -> No
 def compute_dump_approval(
     state: State, author: RequestAuthor, spec: BackupSpec, before: BackupSpec | None
 ) -> DumpApproval | None:
-    """Return the node access approved for the dump commands of `spec`, when `author` replaces schedule `before`.
+    """Return the node access that the dump commands of backup schedule `spec` may have. `author` is saving `spec` in
+    place of `before`.
 
     Unchanged commands never gain more access than they had. For example, an admin who suspends a tenant member's
     schedule does not thereby approve its commands.

@@ -22,7 +22,9 @@ from consensus.store.state import State
 
 
 def authorise_indirect_change(state: State, author: RequestAuthor, spec: WorkloadSpec, what: str) -> None:
-    """Raise PermissionDenied if a namespace member changes `what` while `spec` may run on the process engine."""
+    """Raise PermissionDenied if a namespace-limited user changes an input of a `spec` that may run on the process
+    engine. `what` names the input.
+    """
     if not author.reach.everywhere and (node := _find_untrusting_process_node(state, spec)) is not None:
         raise PermissionDenied(
             f"{what}: {short(spec.name)!r} may be placed on node {node.id}, which has the process engine. Update"

@@ -22,8 +22,8 @@ from consensus.queries.apps.data_uses import list_data_mounts
 def mount_passwords(wanted: DesiredObjects, settings: StackSettings) -> DesiredObjects:
     """Return `wanted` with a secret mount for each reference to a database password.
 
-    Removed databases are included, because they keep their passwords, and a stored source whose files cannot be reread
-    may still refer to them.
+    The passwords of removed databases are mounted too. They still exist, and stored specs may still refer to them if
+    the stack's files cannot be parsed again.
     """
     mounts = list(map(make_password_mount, sorted({*settings.databases, *settings.retained_images})))
 

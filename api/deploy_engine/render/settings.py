@@ -42,8 +42,8 @@ _SERVER_IMAGES = re.compile(f"{POSTGRES_IMAGES.pattern}|mysql|mariadb|redis|valk
 class ServiceSpecs:
     """A mutable copy of the specs in `wanted`, to which `settings` are applied step by step.
 
-    Each step records the file values that it overrides in `hidden`. `keeps_hidden` says whether `settings` already has
-    that record from earlier steps.
+    When a setting overrides a value from the stack's files, the original value is recorded in `hidden`. `keeps_hidden`
+    says whether `settings` already has that record from earlier steps.
     """
 
     def __init__(

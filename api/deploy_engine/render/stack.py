@@ -22,7 +22,8 @@ NO_FILES = "the cluster cannot read the stack's files again; --service sets a va
 
 
 class Source(Struct, frozen=True, kw_only=True):
-    """A stack's objects as its files describe them. Secret variables are still unmounted references.
+    """A stack's objects as its files describe them. Secret variables appear as references, whose secrets are not
+    mounted yet.
 
     Attributes:
         variables: the stack variables with which the files were interpolated.
@@ -133,7 +134,9 @@ def render(
 def _apply_stack_variables(
     source: Source, settings: StackSettings, readings: ParsedStackFiles | None
 ) -> tuple[DesiredObjects, set[str], dict[str, str]]:
-    """Apply the current stack variables to the source. Return `base`, `derived` and `deferred` for `Rendered`."""
+    """Apply the current stack variables to the source. Return the resulting objects, the secrets and config files that
+    depend on a variable, and the variables that take full effect only with the next deploy.
+    """
     old, new = source.variables, settings.file_variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     # Most files never name a database's variables, so these do not count as pending.

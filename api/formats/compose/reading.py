@@ -38,10 +38,10 @@ def read_project(
 
     This function blocks, so call it in a worker thread.
 
-    `present` lists by name what the stack already has, so that those source files are not needed again: its `secrets`,
-    `volumes` and `images`; its `folders`, the volumes that began as copies of project folders; and its `builds`, the
-    built images that services run, as ``SERVICE=IMAGE``. `is_whole` says that the project has no files other than
-    `files`. `stack_variables` and `secret_values` are passed to `load`.
+    `present` names the objects that the stack already has, whose source files are not needed again. Its keys are
+    `secrets`, `volumes`, `images`, `folders` (volumes that began as copies of project folders) and `builds` (built
+    images that services run, as ``SERVICE=IMAGE``). `is_whole` says that the project has no files other than `files`.
+    `stack_variables` and `secret_values` are passed to `load`.
     """
     # Use a private folder, so that no path in the compose file resolves to this node's files.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:

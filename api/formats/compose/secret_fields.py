@@ -80,8 +80,8 @@ def fill_secret_fields(
 ) -> FilledProject:
     """Substitute `secret_values`, keyed by variable name, into the fields that cannot hold references.
 
-    `labels_make_routes` is false if an app runs Traefik, in which case no route exposes the contents of Traefik labels.
-    Raises TooLarge.
+    `labels_make_routes` says whether Traefik labels are translated into routes, which expose their contents. It is
+    false if an app runs Traefik itself. Raises TooLarge.
     """
     notes: list[Note] = []
     missing: list[Unresolved] = []

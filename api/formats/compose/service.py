@@ -47,7 +47,7 @@ class ServiceTranslator:
 
     Attributes:
         notes: warnings and refusals for settings that the app does not reproduce exactly.
-        unnumbered_ports: the published ports that specify no host port, as in `DesiredObjects`.
+        unnumbered_ports: the published ports that specify no host port.
     """
 
     def __init__(self, name: str, service: ComposeService, stack: str, allowance: Allowance) -> None:

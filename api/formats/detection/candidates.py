@@ -78,7 +78,9 @@ def summarize_application(folder: Folder) -> str:
 
 
 def warn_of_unused_application(application: str, chosen: str, remedy: str) -> list[str]:
-    """Return a warning that deploying `chosen` omits `application`, suggesting `remedy`, or [] if it is empty."""
+    """Return a warning that deploying `chosen` omits `application`, with `remedy` as a suggestion. Return [] if
+    `application` is "".
+    """
     problem = f"this deploys {chosen}, and nothing builds the application in the same folder ({application})"
     return [f"{problem}; {remedy} deploys it instead"] if application else []
 

@@ -29,8 +29,8 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
             code reads.
         folders: subfolders that look like projects.
         effective_build: the method, commands and output folder of a generated build, whether detected or configured.
-        application: a summary of an application that the chosen format does not deploy, but that the `dockerfile`
-            format would deploy.
+        application: a summary of the folder's application if the chosen format leaves it out. The `dockerfile` format
+            would deploy it.
         env_file_variables: the variable names in the ``.env`` of a project that has no compose file.
     """
 

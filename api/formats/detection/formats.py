@@ -21,7 +21,7 @@ _OTHER_FORMAT_FILE_NAME = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.
 
 
 def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
-    """Return the format of `files`, or else of the folder. Raises DetectionError and OSError.
+    """Return the deploy format of `files`, or of the folder if no files are given. Raises DetectionError and OSError.
 
     `dockerfile` has the lowest priority, so that a folder which earlier versions deployed in another format keeps that
     format.
@@ -39,7 +39,9 @@ def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
 
 
 def has_format(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> bool:
-    """Return whether `files`, or else the folder, can be deployed as `kind`. Raises DetectionError and OSError."""
+    """Return whether `files` (or the folder, if none are given) can be deployed as `kind`. Raises DetectionError and
+    OSError.
+    """
     if kind == "dockerfile":
         return not files and is_application(folder)
     return bool(find_format_marker_file(folder, kind, files))

@@ -409,7 +409,9 @@ class ReleaseChange:
         return self._event == "delete" if secret is None else read_progress(secret) == progress
 
     def _make_guarded_call(self) -> Call:
-        """Return the request context for the next step, guarded so that it fails if another change came first."""
+        """Return the request context for the next step. Its commands fail if another change to the release came
+        first.
+        """
         secret = self._find_release_secret(self._call.state) if self.begun.is_set() else self._before
         if secret is None:
             if self.begun.is_set():
@@ -526,7 +528,8 @@ class ReleaseChange:
     async def _list_objects_to_delete(self, *, with_data: bool, kept: Hook | None = None) -> list[DesiredObjects]:
         """Return the objects to delete with the release.
 
-        This excludes objects that outlive the release, and the job of the hook `kept` with its data.
+        Objects that outlive the release are excluded. So are the job and the data of `kept`, a failed hook that is to
+        be kept.
         """
         unwanted = [self._list_owned_workloads()]
         for revision in self._unwanted:

@@ -54,8 +54,9 @@ def _get_kind_and_name(document: Document) -> tuple[str, str]:
 def is_owned_by(row: Versioned, release: Secret) -> bool:
     """Return whether the release created a secret or config file.
 
-    Rows that earlier Hivemind versions created lack the release's label. They count if they came from a manifest and
-    are no older than the release, or if an earlier release of the same name left them behind.
+    Rows that earlier Hivemind versions created lack the release's label. Such a row counts as the release's if it came
+    from a manifest and is no older than the release. It also counts if an earlier release of the same name left it
+    behind.
     """
     owner = row.labels.get(OWNER) or row.labels.get(_KEPT_LABEL)
     if owner is not None:
@@ -111,7 +112,9 @@ def plan_kept_secret_labels(
 
 
 def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
-    """Return the Secrets, with values, that an earlier release of this name left, if the user may read them."""
+    """Return the Secrets that an earlier release of this name left behind, including their values. Only Secrets that
+    the user may read are returned.
+    """
     if not call.identity.reach(VIEW_VALUES_PERMISSION).holds(namespace):
         return []
     found: dict[str, dict[str, str]] = {}

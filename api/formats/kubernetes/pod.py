@@ -76,7 +76,7 @@ class PodTranslator:
         self.notes.append(Note(f"{self._place}.{field}", message, refused))
 
     def _parse_quantity(self, field: str, value: str | float) -> float:
-        """Parse a quantity. If it is malformed, record a refusal and return 0."""
+        """Parse a Kubernetes quantity. If it is malformed, record a refusal and return 0."""
         try:
             return parse_quantity(value)
         except ValueError as error:
@@ -145,7 +145,7 @@ class PodTranslator:
     def _map_ports(self, containers: Sequence[Container]) -> list[dict[str, Any]]:
         """Return the ports of all containers, which share one address.
 
-        Only the first port with a given name keeps it.
+        If several ports have the same name, only the first keeps that name.
         """
         ports: list[dict[str, Any]] = []
         names: set[tuple[str, str]] = set()

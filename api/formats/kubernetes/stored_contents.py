@@ -18,8 +18,8 @@ def translate_with_stored_contents(
 ) -> DesiredObjects:
     """Call `translate` with the namespace's stored ConfigMaps and Secrets, and return its result. Blocks.
 
-    If a container with privileged access to its node reads a ConfigMap or Secret key written by a less privileged user,
-    the request is limited to that user's permissions. The existing check of mounted files is not enough, because
+    A container with privileged access to its node may read a ConfigMap or Secret key that a less privileged user wrote.
+    The request is then limited to that user's permissions. The existing check of mounted files is not enough, because
     `envFrom` copies values and also picks up new keys.
     """
     state = call.state

@@ -46,7 +46,9 @@ class ContainerPair(Struct, frozen=True):
 
 
 class PreservedField(Struct, frozen=True):
-    """A container field that adoption must preserve, or else it is refused. `how` says what ensures that."""
+    """A container field that adoption must preserve; otherwise the adoption is refused. `how` says what preserves the
+    field.
+    """
 
     how: str
 

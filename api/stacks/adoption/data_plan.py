@@ -1,9 +1,9 @@
 """Plans which data of a docker compose project is copied to which volume of the adopting stack.
 
 Adoption means that a Hivemind stack takes over a running compose project. A volume receives the data that the service's
-existing container has mounted at the same path. If no container has a mount there, the volume receives the Docker
-volume that docker compose would use for it, or the project folder with the same source path. Every writable mount must
-be copied or used in place; otherwise the adoption is refused.
+existing container has mounted at the same path. If no container has a mount there, the data comes from the Docker
+volume that docker compose would use, or from the project folder with the same source path. Every writable mount must be
+copied or used in place; otherwise the adoption is refused.
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ class CopyPlanContext(Struct, frozen=True, kw_only=True):
     Attributes:
         existing: the volumes that already exist in the namespace, by unqualified name.
         uses: the host paths that other containers and stacks mount.
-        folders: as in `AdoptionRequest`; None if the client is too old to send that field.
+        folders: maps a volume's name to the project folder that it stands for; None if the client is too old to send
+            that field.
         services: the lower-case names of all services in the file, including a Traefik service that Hivemind's routes
             replace.
     """
@@ -288,7 +289,7 @@ class _Planner:
         return self._shared.get(mount.source) or [f"the stack's mount of {each}" for each in own]
 
     def _check_uploaded_mount(self, container: ProjectContainer, old: Mount, *, is_directory: bool) -> None:
-        """Refuse or warn if a mount whose files the client uploaded is writable or shared.
+        """Refuse or warn if a mount is writable or shared, and the client has uploaded its files.
 
         The client read the files, to send them as configs or secrets, while the project was still running.
         """

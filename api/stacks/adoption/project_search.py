@@ -70,7 +70,8 @@ async def inspect_project(
 
 
 def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: Collection[str]) -> ProjectSurvey:
-    """Return `survey` with containers of unrelated projects of the same name moved to its `neighbours`.
+    """Return the project's inspection result `survey`, with containers of unrelated projects that have the same name
+    reclassified as `neighbours`.
 
     Compose names a project after its folder, so two projects can share a name. The folder may also have moved since
     some containers were created, so the file's services are compared as well as the directory. Raises Conflict if no

@@ -321,7 +321,9 @@ def _make_default_stack_name(template: Template) -> str:
 
 
 def _find_domain(state: State, stack: str, record: Record) -> str:
-    """Return the stack's domain, or "" for a cloned stack that does not serve the domain in its copied record."""
+    """Return the domain in the stack's install record. A cloned stack has a copy of its original's record, so return ""
+    if it does not serve that domain.
+    """
     served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
     return (
         record.domain

@@ -47,13 +47,13 @@ class Record(Struct, frozen=True, kw_only=True):
     Attributes:
         template: the template's id.
         values: the given or generated variable values, excluding secret values.
-        protect: whether to replicate the stack's data; None while the user has not decided and the cluster is too
-            small.
+        protect: whether to replicate the stack's data; None if the user has not decided and the cluster has too few
+            nodes for replication.
         pooled: whether the volumes were created in the storage pool.
         mounts: by service, the mount paths that replace wrong mount paths in the template.
         ports: the published ports that replace the template's ports.
-        exposed: by service, the ports that the image exposes, so that a route keeps its port while the image cannot be
-            read.
+        exposed: by service, the ports that the image exposes. They are stored so that a route keeps its port when the
+            image cannot be read.
         versions: the last few versions of the files, newest first. They are needed because a rollback restores older
             files.
     """
@@ -92,7 +92,10 @@ class Record(Struct, frozen=True, kw_only=True):
         return replace(self, domain=version.domain, values=version.values)
 
     def describe_installed(self, files: ComposeFiles | None) -> InstalledValues:
-        """Return the hostnames and variables used by the stack with these `files`, or used before `stack rm`."""
+        """Return the hostnames and variables of the installed stack, whose compose files are `files`.
+
+        For a stack that `stack rm` removed, return the ones that it used before its removal.
+        """
         if (version := self.find_version(files)) is None:
             return InstalledValues()
         lines = (files or version.files).variables.splitlines()

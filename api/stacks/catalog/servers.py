@@ -34,7 +34,7 @@ class DatabaseServer(Struct, frozen=True):
         directory: the directory where the server writes its data.
         root: the path where the server's image expects the volume to be mounted.
         preset: the backup preset used to dump the database; None if there is no suitable preset.
-        why_no_dump: the reason why there is no preset, if other servers of the same kind have one.
+        why_no_dump: why this server has no preset. Only set for kinds of server that normally have one.
         is_assumed: whether `directory` is a guess, because it depends on a version that neither the tag nor the image
             reveals.
         declares_root: whether the image is known to have a `VOLUME` at `root`.

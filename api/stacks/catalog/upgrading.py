@@ -43,8 +43,8 @@ RETRY_S = 900.0
 class _RegistryLookup(Struct, frozen=True):
     """The cached registry responses for a stack, valid while the stack runs the tags and digests in `running`.
 
-    `identical` holds the (app, tag) pairs for which the digest in `found` refers to the same image as the running
-    digest.
+    `identical` holds the (app, tag) pairs whose image is unchanged: the registry's digest (in `found`) and the running
+    digest refer to the same image.
     """
 
     running: frozenset[tuple[str, str]]

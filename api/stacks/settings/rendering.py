@@ -1,7 +1,7 @@
 """Computes a stack's new specs after a settings change, preserving manual changes to its services.
 
-The source is the set of specs that the stack's files define. Rendering applies the settings to the source. The whole
-source is rendered with all settings, so a change also applies earlier changes whose deploys failed. The running specs
+The "source" is the set of specs that the stack's files define, and "rendering" means applying the settings to those
+specs. Every render applies all saved settings, including earlier changes whose deploys failed. The running specs
 contribute only their manual changes and the secret versions that they use.
 """
 
@@ -145,7 +145,10 @@ def _list_outdated_secrets(call: Call, stack: str, rendered: DesiredObjects, der
 def _add_manual_services_to_source(
     previous: Rendering, running: DesiredObjects, body: StackSettingsChange, settings: StackSettings
 ) -> Rendering:
-    """Return `previous` with the manually created apps and jobs that the change targets added to its source."""
+    """Return a copy of the rendering `previous` whose source specs also include manually created apps and jobs.
+
+    Only the apps and jobs that the settings change refers to are added.
+    """
     named = body.services.keys() - settings.added_services - {*previous.apps, *previous.jobs, *previous.obsolete}
     own = running.select(named)
     apps, jobs = ({name: unpin_versions(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs))
@@ -205,8 +208,8 @@ class _ManualChangeMerger:
     def select_changes(self, rendered: DesiredObjects, new: Rendered, others: Collection[Rendered]) -> DesiredObjects:
         """Return the objects that the deploy must change or wait for. The stack's other objects are left alone.
 
-        `new` is the stack rendered with the settings change, and `rendered` is the same in the form that is deployed.
-        `others` are renderings without the change. The first of them is from before the change.
+        `new` is the stack rendered with the settings change. `rendered` holds the same objects, converted for
+        deployment. `others` are renderings without the change, starting with the one from before the change.
         """
         specs = {}
         for name, spec in rendered.specs.items():

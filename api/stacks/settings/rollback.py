@@ -79,8 +79,8 @@ async def restore_settings(
 ) -> RestoredSettings:
     """Compute the objects and settings that a user-requested rollback restores. Raises ApiError.
 
-    The result has the stack definition, settings and manual changes recorded in `objects`, except for the current
-    settings that `merge_rollback_settings` keeps. `row` is the deploy to roll back to, if known.
+    The stack definition, settings and manual changes are restored from `objects`. Some settings keep their current
+    values; `merge_rollback_settings` decides which. `row` is the deploy to roll back to, if known.
     """
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
@@ -126,7 +126,10 @@ async def restore_settings(
 
 
 async def restore_exact_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
-    """Plan to restore exactly the settings of `objects`, which therefore need no rendering. Raises ApiError."""
+    """Plan to restore the settings that `objects` were deployed with, keeping none of the current settings.
+
+    The specs in `objects` already reflect those settings, so they are not recomputed. Raises ApiError.
+    """
     state, version = call.state, objects.settings_version
     if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
         return RestoredSettings(objects)
@@ -142,7 +145,9 @@ async def restore_exact_settings(call: Call, stack: str, objects: ReplacedObject
 
 
 async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
-    """Plan the settings for the automatic rollback of the deploy `failed` to `objects`. Raises ApiError.
+    """Plan the settings changes for automatically rolling back the deploy `failed`. Raises ApiError.
+
+    `objects` is the state that the rollback returns to.
 
     Only the settings that this deploy changed are reverted. Settings from deploys that it superseded stay saved, but
     are marked as unapplied.
@@ -199,7 +204,7 @@ def _has_settings(state: State, stack: str) -> bool:
 
 
 def _plan_settings_version_write(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
-    """Return the operations that store the settings of `version` again, with the permissions of its author."""
+    """Return the operations that store an earlier `version` of the settings again, with its author's permissions."""
     row = find_secret(call.state, stack, SETTINGS_SECRET)
     return plan_settings(
         call, stack, settings, find_author_permissions(call.state, row, version) if row and version else None

@@ -24,8 +24,9 @@ class AwaitedPorts(Struct, frozen=True, kw_only=True):
         udp: the published UDP ports, if there are no routes.
         is_routed: whether the ports are route targets, which must all be open. For published ports, one open port is
             enough, because programs often use only some of them.
-        holds_traffic: whether a closed port keeps requests away, instead of only being reported. False for a spec that
-            an earlier version stored, whose replicas may have been serving other apps on a different port.
+        holds_traffic: whether the replica gets no requests while a port is closed. Otherwise the closed port is only
+            reported. False for a spec that an earlier version stored, whose replicas may have been serving other apps
+            on a different port.
     """
 
     replica: str

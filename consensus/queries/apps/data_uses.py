@@ -138,8 +138,7 @@ def map_cluster_secret_consumers(state: State, secret: str) -> dict[str, str]:
 def list_cluster_referrers(state: State, table: str, namespace: str, name: str) -> list[tuple[str, str]]:
     """Return (object, resource type) for each cluster-wide object that refers to a secret or config file.
 
-    Unlike `map_cluster_secret_consumers`, this also works if the row does not exist, and includes references that do
-    not block its deletion.
+    The secret or config file need not exist. References that do not block its deletion are included.
     """
     domains = read_settings_section(state.settings, DomainSettings)
     fields = ("acme_secret", "dns_secret", "dns_provider_secret") if table == "secrets" else ("acme_ca",)

@@ -1,8 +1,9 @@
 """Computes a rollout's progress deadline, after which the rollout fails.
 
-The clock is suspended during work that the user has allowed to take long: a running data migration, a replica stopping
-within its grace period, copying a replica's files into a new volume, and the rollout of a dependency, which has its own
-deadline. It is also suspended during a node's limited wait for inferred ports. The clock restarts when that work ends.
+The countdown is suspended during work that the user has allowed to take long: a running data migration, a replica
+stopping within its grace period, copying a replica's files into a new volume, and the rollout of a dependency, which
+has its own deadline. It is also suspended during a node's limited wait for inferred ports. The countdown restarts when
+that work ends.
 """
 
 from __future__ import annotations

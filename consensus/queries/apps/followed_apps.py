@@ -26,7 +26,7 @@ def has_restart_dependents(state: State, name: str) -> bool:
 
 
 def record_dependency_versions(state: State, app: App, spec: AppSpec | None = None, *, starts: bool = True) -> App:
-    """Return `app` with the current versions of its followed dependencies recorded.
+    """Return `app` with the current version recorded for each dependency whose updates restart the app.
 
     A dependency that is still changing keeps its earlier recorded version, so that the replicas restart once it is
     done.
@@ -50,14 +50,14 @@ def record_dependency_versions(state: State, app: App, spec: AppSpec | None = No
 
 
 def awaits_restart(state: State, app: App) -> bool:
-    """Return whether `app` has a pending restart because a followed dependency was updated or restarted."""
+    """Return whether `app` has a pending restart because a dependency with `restart` set was updated or restarted."""
     return any(
         app.followed.get(name) != _compute_restart_token(state, name) for name in list_restart_dependencies(app.spec)
     )
 
 
 def must_restart(state: State, app: App) -> bool:
-    """Return whether `app` must restart now, because a followed dependency has changed and is up again."""
+    """Return whether `app` must restart now, because a dependency with `restart` set has changed and is up again."""
     changed = [
         name
         for name in list_restart_dependencies(app.spec)

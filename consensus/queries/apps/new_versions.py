@@ -1,7 +1,7 @@
 """Finds new versions of secrets and configs that must be rolled out to an app automatically.
 
-Only versions newer than the ones that the app's latest deployment tried are rolled out (`App.data_versions`), so that a
-rollback is not reverted automatically. The password of a database created with `hivemind database add` is the
+`App.data_versions` records the versions that the app's latest deployment tried. Only newer versions are rolled out, so
+that a rollback is not reverted automatically. The password of a database created with `hivemind database add` is the
 exception, because its server accepts only the newest version.
 """
 

@@ -49,8 +49,8 @@ def describe_missing_contents(point: RecoveryPoint, images: Iterable[str]) -> li
 def advise_other_image(state: State, stack: str) -> str:
     """Return advice for a restore that is blocked by a missing image, or "" if a normal deploy can fix it.
 
-    Once the data is in place, a second restore would discard the database commits that the first restore replayed from
-    the WAL archive.
+    The advice avoids a second restore once the data is in place, because that would discard the database commits that
+    the first restore replayed from the WAL archive.
     """
     row = find_newest_restore(state, stack)
     if row is None or not (

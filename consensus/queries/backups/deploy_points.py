@@ -89,8 +89,8 @@ def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list
     """Return the deploys that a rollback undoes, oldest first.
 
     These are the deploy that replaced the target version, and the attempts that followed it. By default, the target is
-    the last version that worked before the newest change. With `to`, the target is the version of deploy number `to`,
-    just before it was replaced.
+    the last version that worked before the newest change. With `to`, the target is the state in which deploy number
+    `to` was just before a later deploy replaced it.
     """
     rows = list_deploys(state, stack)
     changes = [row for row in rows if not (row.changes_nothing or _only_reconfigures(row))]
@@ -112,7 +112,9 @@ def _only_reconfigures(row: StackDeploy) -> bool:
 
 
 def continues_failed_deploy(state: State, earlier: StackDeploy, later: StackDeploy) -> bool:
-    """Return whether the stack had no working version between its newest deploy, `earlier`, and `later`."""
+    """Return whether the deploy `later` continues a series of failed attempts: the stack has had no working version
+    since `earlier`, its newest deploy so far.
+    """
     if not earlier.status.is_final:
         # A queued deploy waits for the earlier one's migration, or aborts its rollouts.
         interrupts = later.status is StackDeployStatus.QUEUED and state.feature_level >= STACK_STATES

@@ -84,7 +84,8 @@ def find_recovery(
     """Return the recovery option that loses the least data, or None if the volume has no backup.
 
     Args:
-        without_node: whether the volume's node is lost, so that a bucket is preferred over any directory.
+        without_node: whether the volume's node is lost. An S3 bucket is then preferred over a backup directory, which
+            may have been lost with the node.
         is_outdated: whether `state` was restored from a backup, so the schedules may have made backups that it does not
             record.
         may_be_empty: whether to include schedules without a known backup. Their target may hold the backups of other

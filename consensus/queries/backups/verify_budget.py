@@ -1,7 +1,7 @@
 """Divides the monthly download budget for scheduled restore tests among the stacks.
 
-All stacks get the same limit per test, and budget that small stacks do not need raises that limit. Actual downloads
-therefore never have to be counted.
+All stacks get the same download limit per test. The part of the budget that small stacks do not need is used to raise
+that limit. Actual downloads therefore never have to be counted.
 """
 
 from __future__ import annotations

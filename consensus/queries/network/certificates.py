@@ -65,7 +65,7 @@ class CertificateIndex:
     def find_key(self, namespace: str, domain: str, tls: str) -> str | None:
         """Return the key of the certificate that a route uses, which may not have been issued yet.
 
-        The arguments are the same as for `find_uploaded`.
+        `tls` is the route's setting: `auto`, `off` or the name of a certificate.
         """
         return self.find_uploaded(namespace, domain, tls) or (
             self.find_auto_certificate(domain) if tls == AUTO else None

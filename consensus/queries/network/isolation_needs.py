@@ -47,7 +47,8 @@ def describe_isolation_rule(state: State, owner: str, spec: AppSpec) -> str:
 
 
 def describe_required_isolation(state: State, owner: str, spec: AppSpec) -> str:
-    """Like `describe_isolation_rule`, but return "" if the tasks are exempt.
+    """Describe one isolation requirement that restricts the placement of the tasks of `owner`. Return "" if there is
+    none, or if the tasks are exempt.
 
     Tasks are exempt if an older version ran them without isolation.
     """
@@ -81,10 +82,11 @@ def isolation_allows_node(state: State, owner: str, spec: AppSpec, node: Node) -
 
 
 def find_unguarded(state: State) -> dict[str, float]:
-    """Compute `Cluster.unguarded`, the workloads exempt from guards, for a state written by an older version.
+    """Return the workloads that are exempt from their isolation requirements, for a state written by an older version.
+    The result is stored in `Cluster.unguarded`.
 
-    These are the guarded apps and jobs that may rely on a node without the overlay network, because they have a task on
-    such a node or have no task on any node.
+    These are the apps and jobs that require isolation, but may depend on a node without the overlay network. That is
+    assumed if they have a task on such a node, or have no task on any node.
     """
     bare = {node.id for node in state.nodes.values() if not node.filters_packets and node.status is not NodeStatus.LEFT}
     found = {}

@@ -21,8 +21,8 @@ _NUMERIC_HOST = re.compile(r"(.*\.)?([0-9]+|0x[0-9a-f]*)")
 def is_node_address(state: State, host: str, *, at_port_of_apps: bool = False) -> bool:
     """Return whether `host`, an address or a name, is known to refer to a node or its local link.
 
-    Names are not resolved. Set `at_port_of_apps` if the target port is one that nodes have opened for apps; the nodes'
-    public addresses then do not count.
+    Names are not resolved. Set `at_port_of_apps` if the target port is one that nodes have opened for apps. The
+    function then returns false for the nodes' public addresses.
     """
     host = host.strip("[]").partition("%")[0].rstrip(".").lower()
     try:

@@ -105,7 +105,9 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
 
 
 def map_unmovable_replicas(state: State, app: App, tasks: Collection[Task]) -> dict[str, str]:
-    """Map each up-to-date replica that a drain cannot move to its unschedulable successor, by task id."""
+    """Find the up-to-date replicas that a drain cannot move because no node accepts their successor. Return a map from
+    each such replica's task id to its successor's.
+    """
     current = [task for task in tasks if (task.revision, task.generation) == (app.revision, app.generation)]
     waiting = {task.slot: task.id for task in current if task.wanted and task.is_unschedulable}
     serving = (task for task in current if task.slot in waiting and task.wanted and state.serves(task))
@@ -132,7 +134,8 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
 
 
 def waits_for_handover(state: State, app: App, task: Task) -> bool:
-    """Return whether a drain delays the task's successor because the move of its volumes will stop the task.
+    """Return whether a drain must delay the task's successor until the task's volumes are moved to another node. That
+    move stops the task.
 
     A restart or rollout of the app still replaces such a task.
     """

@@ -158,9 +158,9 @@ def _suggest_restore(state: State, apps: Sequence[str], volumes: Sequence[Volume
 def _find_reachable_backup(state: State, volume: Volume) -> RecoveryOption | None:
     """Return the best recovery option that works without the volume's node, or None.
 
-    Backups in a directory are usually on that node. File backups and dumps in a directory are left out, because the
-    user is advised to restore from a backup file instead. A WAL archive cannot be restored from a file, so it is kept
-    as an option.
+    A backup directory is usually on that node, so file backups and dumps in a directory are left out. For these, the
+    user is advised to supply the backup file by hand. That is not possible for a WAL archive, which therefore stays an
+    option.
     """
     recovery = find_recovery(state, volume, without_node=True, is_outdated=is_known_only_from_backup(state, volume))
     return None if recovery is None or (recovery.directory and recovery.kind in ("files", "dump")) else recovery

@@ -84,8 +84,8 @@ def may_change_nodes(state: State, person: Person | None, now_s: float) -> bool:
 def is_privileged(delegate: Delegate, ownership: Ownership | None) -> bool:
     """Return whether the object relies on node-level privileges.
 
-    If so, only users with those privileges may change what it runs. A pipeline gets them through an explicit grant. For
-    any other object they are visible in its spec, so the user who writes the spec grants them.
+    If so, only users with those privileges may change what it runs. A pipeline gets the privileges through an explicit
+    grant. Any other object requests them in its spec, so the user who writes the spec grants them.
     """
     if ownership is None or delegate.kind != "pipeline":
         return delegate.uses_power
@@ -122,7 +122,9 @@ def may_use_node_privileges(state: State, pipeline: Pipeline, now_s: float) -> b
 
 
 def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
-    """Return why the object may not act for its owner or for a user who set a destination, or "" if it may."""
+    """Return why the object is not authorized to act, or "" if it is. This checks the permissions of its owner, and of
+    each user who set one of its destinations (such as a backup target).
+    """
     owner, needs_power = ownership.owner, is_privileged(delegate, ownership)
     if owner is None:
         return "its owner was deleted"

@@ -56,7 +56,8 @@ class Claim(Struct, frozen=True, kw_only=True):
     Attributes:
         id: the key of the operation's row.
         title: a description for messages, such as ``the migration migrate``.
-        fact: the text for refusals, if the default "`title` is in progress" does not fit.
+        fact: the sentence that explains why another operation is refused. By default, it is the `title` followed by "is
+            in progress".
         wait: the CLI command that waits for the operation to end; "" if there is none.
         cancel: the CLI command that ends the operation; "" if there is none.
         since_s: when the operation began, in Unix seconds.

@@ -60,7 +60,7 @@ def list_running_migrations(state: State, stack: str) -> list[Task]:
 
 
 def needs_explicit_rerun(state: State, app: App) -> bool:
-    """Return whether the app is a migration whose current revision must not rerun when its update is aborted.
+    """Return whether the app is a migration that must not run its current revision again if its update is aborted.
 
     This is the case if its last run failed or was lost, or if a queued deploy supersedes it.
     """

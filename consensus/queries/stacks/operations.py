@@ -99,9 +99,9 @@ RULES: Mapping[Step, ConflictRule] = {
 def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
     """Yield the claims that prevent a step from running now. Without `scope`, the step affects the whole namespace.
 
-    Until the cluster reaches the feature level that introduced the conflict table, only `apply.legacy_conflicts`
-    applies to commands. Backups and daemon restarts wait at any level, because their waiting does not affect the result
-    of any Raft command.
+    Below the feature level that introduced the conflict table, Raft commands are checked only against the older rules
+    in `apply.legacy_conflicts`. Backups and daemon restarts wait at any level, because their waiting does not affect
+    the result of any Raft command.
     """
     if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
         return
@@ -184,7 +184,9 @@ def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
 
 
 def _is_move_urgent(state: State, group: VolumeGroup) -> bool:
-    """Return whether a move is urgent, because the group's apps cannot run on its writer or are about to lose it."""
+    """Return whether a volume group's move is urgent, because its apps cannot run on the current writer node, or that
+    node is about to go away.
+    """
     writer = state.nodes.get(group.writer)
     if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):
         return True

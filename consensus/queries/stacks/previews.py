@@ -111,8 +111,8 @@ def find_next_check_s(state: State, preview: Preview, now_s: float) -> float:
 def find_quota_tenant(state: State, parent: Pipeline) -> str:
     """Return the id of the tenant whose quotas the previews of `parent` count against, or "" if there is none.
 
-    Previews count against the stack's tenant once a tenant member has written the stack's settings, which include the
-    previews' own quotas.
+    The stack's settings define the previews' own quotas. Once a member of the stack's tenant has written those
+    settings, the previews also count against that tenant's quotas.
     """
     is_of_team = parent.author_rights == "namespaces" and state.feature_level >= OWNERS
     return state.tenant_by_namespace.get(parent.namespace, "") if is_of_team else ""
@@ -171,7 +171,8 @@ def _has_containers(state: State, namespace: str) -> bool:
 
 
 def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
-    """Return the preview's pipeline, `known`, updated with settings and an owner derived from `parent`.
+    """Return the pipeline of a preview, with its settings and owner derived from `parent`, the original stack's
+    pipeline. `known` is the preview's existing pipeline.
 
     The preview's pipeline keeps the credentials for the git server, which only nodes read, and gets no other secret or
     variable from `parent`.

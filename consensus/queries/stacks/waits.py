@@ -54,7 +54,9 @@ def list_waiting_volume_backups(state: State, key: str, now_s: float) -> list[Wa
 
 
 def list_waiters_except_schedules(state: State, stack: str, now_s: float) -> list[WaitingOperation]:
-    """Like `list_waiters`, but without the backups of volume backup schedules."""
+    """Return the operations in a namespace that are waiting for another operation, except the backups that volume
+    backup schedules make.
+    """
     waiters = [
         WaitingOperation(title, claim.describe())
         for title, claim in _list_due_steps_and_blockers(state, stack, now_s)

@@ -1,8 +1,9 @@
 """Data holds, which protect a database that is accidentally writing outside its volumes.
 
 The database's newest data exists only in its container (see `consensus.model.misplaced_data`), so the container must
-not be replaced until a user confirms that they have a dump. This block is called a hold. The alert serves as the record
-of the hold, because detecting the problem requires secret values, which the state machine cannot read.
+not be replaced until a user confirms that they have a dump. This ban on replacing the container is called a hold. The
+alert serves as the record of the hold, because detecting the problem requires secret values, which the state machine
+cannot read.
 """
 
 from __future__ import annotations

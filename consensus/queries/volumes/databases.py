@@ -67,8 +67,8 @@ def may_run_unverified_server(state: State, database: Database, task: Task) -> b
 def ends_confirmation(state: State, database: Database, task: Task) -> bool:
     """Return whether the task is starting an unverified server, so that the mirror may no longer have all commits.
 
-    Until the task reaches its start, failover stays automatic: pulling the image may take minutes, or the node may
-    already have been dead when the task was placed.
+    The result is false until the container is about to start, so that automatic failover stays possible. Pulling the
+    image may take minutes, and the node may already have been dead when the task was placed.
     """
     is_starting = state.feature_level < ANNOUNCED_SERVERS or task.status.state >= TaskState.STARTING
     return is_starting and may_run_unverified_server(state, database, task)
@@ -113,7 +113,9 @@ def list_volume_databases(state: State, volume: str) -> list[Database]:
 
 
 def map_synchronous_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
-    """Return the result of `find_synchronous_node` for each database app that uses the group's volumes."""
+    """Map each database app that uses the group's volumes to the mirror node that has all of its acknowledged commits,
+    or to "" if no such node is known.
+    """
     tasks = (task for task in list_group_tasks(state, group) if not task.run and task.app in state.apps)
     names = {task.app for task in tasks if state.specs[task.app, task.revision].database}
     rows = (row for name in group.volumes for row in list_volume_databases(state, name))
@@ -155,7 +157,9 @@ def list_archives(state: State, data: DataFacts) -> list[str]:
 
 
 def list_readable_archives(state: State, data: DataFacts) -> list[str]:
-    """Like `list_archives`, but include the backup repository even while no WAL is being sent to it."""
+    """Return the WAL archives that a restore can read: the keys of backup schedules, and POLICY_ARCHIVE for the backup
+    repository. The repository is included even while no WAL is being sent to it.
+    """
     names = [each.name for each in list_archiving_schedules(state, data)]
     return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
 

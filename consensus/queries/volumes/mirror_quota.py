@@ -37,7 +37,7 @@ def count_tenant_use(state: State, tenant: Tenant) -> Use:
 def map_desired_copy_counts(state: State, namespaces: Collection[str]) -> dict[str, int]:
     """Return the desired number of copies of each replicated volume in `namespaces`.
 
-    Unlike `count_copies`, this does not depend on the leader having formed the volume groups yet.
+    The result is correct even before the leader has formed the volume groups.
     """
     names = state.find(lookups.COPYING_POLICIES, None, *namespaces)
     if make_default_policy(state, "").copies > 1:

@@ -198,7 +198,9 @@ def count_pool_hosts(state: State, namespace: str) -> int:
 
 
 def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
-    """Return the default policy for a database's volume. `hosts` is the result of `count_pool_hosts`."""
+    """Return the default replication policy for a database's volume. `hosts` is the number of nodes available to its
+    namespace that can have a storage pool.
+    """
     policy = make_default_policy(state, volume)
     copies = max(policy.copies, 1 + (hosts >= MIN_NODES_TO_FENCE))
     return replace(policy, pooled=True, copies=copies, auto_copies=state.feature_level >= GROWING_PROTECTION)
@@ -300,7 +302,9 @@ def explain_apps_awaiting_node(state: State, tasks: Iterable[Task]) -> str:
 
 
 def find_mass_loss(state: State) -> Alert | None:
-    """Return the alert that so many nodes were lost at once that tasks and writers are not failed over, or None."""
+    """Return the alert about a mass loss of nodes, or None. While it is raised, tasks and volume writers are not failed
+    over.
+    """
     return next(iter(state.list_alerts(AlertKind.MASS_NODE_LOSS)), None)
 
 
@@ -390,9 +394,9 @@ def list_mounted_volume_sets(state: State) -> Iterator[SpecWithVolumes]:
 def list_connected_volume_sets(
     state: State, volumes: Iterable[str], further: Iterable[SpecWithVolumes] = ()
 ) -> list[SpecWithVolumes]:
-    """Return the volume sets that share volumes with `volumes`, even indirectly.
+    """Return the sets of jointly mounted volumes that share a volume with `volumes`, directly or transitively.
 
-    The sets are taken from `list_mounted_volume_sets` and `further`.
+    The sets of all replicas and jobs are searched, and also the additional sets in `further`.
     """
     unread: dict[str, list[SpecWithVolumes]] = defaultdict(list)
     found: list[SpecWithVolumes] = []

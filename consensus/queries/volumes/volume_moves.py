@@ -60,8 +60,8 @@ def find_group_moving_task(state: State, task: Task) -> VolumeGroup | None:
 def find_resuming_node(state: State, task: Task) -> str:
     """Return the node in maintenance that accepts the replica because its volumes are still there, or "".
 
-    Without this, a move that stops the apps and then fails would leave them stopped. A rollout waits for the move
-    instead, because on a draining node it would keep replacing its own replicas.
+    Without this, a move that stops the apps and then fails would leave them stopped. This exception does not apply to a
+    rollout, which waits for the move. On a draining node, a rollout would keep replacing its own replicas.
     """
     if node_id := find_node_to_resume_on(state, task):
         return node_id

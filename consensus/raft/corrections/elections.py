@@ -242,7 +242,7 @@ class Elections(SyncObjBase):
     def _may_lead(self) -> bool:
         """Return whether this node is a voter, or its removal may still be uncommitted.
 
-        In the second case it may be the only node that has the removal entry, and then no other node can be elected
+        A node being removed may be the only one that has the removal entry, and then no other node can be elected
         (Ongaro's dissertation, 4.2.2).
         """
         history = self.voter_history

@@ -2,8 +2,8 @@
 
 lego has no command that only sets a record: it sets one as a step of an order. So lego is pointed at a fake ACME server
 on loopback, the relay. The relay offers lego the real server's challenge, and keeps it waiting until that challenge is
-decided. The cluster itself handles the real order, its retries and the certificate's key. lego needs only the account's
-key, from which it computes the record.
+decided. The cluster itself handles the real order, its retries and the certificate's key. lego needs only the ACME
+account's key, from which it computes the record.
 
 records.py    sets a record for as long as a challenge needs it
 program.py    finds and runs lego, version 4 or 5

@@ -1,8 +1,8 @@
 """Parses and filters the environment variables that lego gets from a secret.
 
-The author of the secret may not have node-level privileges. So lego gets only the variables that it documents for the
-DNS provider, and none that name a file. This excludes the variables of the dynamic loader, of Go, of lego itself and of
-cloud SDKs.
+The user who wrote the secret might not be trusted with access to the node. So lego gets only the variables that it
+documents for the DNS provider, and none that name a file. As a result, variables that configure the dynamic loader, Go,
+lego itself or cloud SDKs are rejected.
 """
 
 from __future__ import annotations

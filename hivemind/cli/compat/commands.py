@@ -295,7 +295,7 @@ HINTS = {
 class Translation(NamedTuple):
     """The translation of another tool's command: either the Hivemind command's `words`, or a hint in `answer`.
 
-    `may_lack` says whether the command succeeds even if the object that it names does not exist. `warnings` describes
+    If `may_lack` is true, the command succeeds even if the object that it names does not exist. `warnings` describes
     the flags that have no effect in Hivemind.
     """
 

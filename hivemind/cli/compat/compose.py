@@ -1,7 +1,8 @@
 """Translates docker compose commands to Hivemind commands.
 
-A Compose project corresponds to a stack. In the translated commands, a namespace that contains a dot is the path of a
-Compose file, and stands for that file's project. ``.`` means the project in the current directory.
+A Compose project corresponds to a stack. The translated commands may pass the path of a Compose file in place of a
+namespace, which selects that file's project. A path is recognised by containing a dot, and ``.`` alone means the
+project in the current directory.
 """
 
 from __future__ import annotations

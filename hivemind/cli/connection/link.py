@@ -84,9 +84,11 @@ def find_link(servers: Sequence[str], token: str | None) -> Link:
 
 
 def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
-    """Choose the `Link` for `login`, which then saves its CA. `expected` is the user's CA fingerprint, if any.
+    """Choose the server URLs and the CA for `login`, which then pins that CA. `expected` is the user's CA fingerprint,
+    if any.
 
-    Raises the same errors as `find_link`. It also fails if the CA has changed or the user rejects it.
+    Raises ServerUnreachable if no server responds, UntrustedServer if the CA does not match the fingerprint, and
+    click.UsageError for malformed settings. It also fails if the CA has changed or the user rejects it.
     """
     saved = _load_contexts()
     if expected:

@@ -33,9 +33,10 @@ _FIRST_VERSION_COMMANDS = {
     ("volume", "rollback"),
 }
 _CONFIRMING_COMMANDS = {("certificate", "rm"), ("volume", "backup-schedule", "restore")}
-"""Newer commands that ask for confirmation instead of failing, like those in `_FIRST_VERSION_COMMANDS`.
+"""Newer commands that ask for confirmation, instead of failing, if the resource is in another namespace.
 
-They were released without the namespace check, so scripts may rely on them finding resources in other namespaces.
+The commands in `_FIRST_VERSION_COMMANDS` behave the same way. These newer ones were also released without the namespace
+check, so scripts may rely on them finding resources in other namespaces.
 """
 
 
@@ -44,8 +45,8 @@ async def run_with_namespace_guard(
 ) -> T:
     """Run `change` on the resource at `path`, restricted to the chosen namespace, or else to `default`.
 
-    If the user chose no namespace and the resource is outside `default`, commands from Hivemind's first version ask for
-    confirmation on a terminal, and print a note in scripts. Newer commands fail.
+    If the user chose no namespace and the resource is outside `default`, newer commands fail. For compatibility,
+    commands from Hivemind's first version instead ask for confirmation on a terminal, or print a note in scripts.
 
     Args:
         typed: the resource as the user typed it. Defaults to its name.

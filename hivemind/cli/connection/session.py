@@ -93,7 +93,10 @@ class Session(Struct, frozen=True):
 
     @property
     def link(self) -> Link:
-        """The URLs and the CA for all connections to the cluster. Raises the same errors as `find_link`."""
+        """The URLs and the CA for all connections to the cluster.
+
+        Raises ServerUnreachable, UntrustedServer or click.UsageError.
+        """
         return self._get_target_and_continuity()[0]
 
     def _get_target_and_continuity(self) -> tuple[Link, Continuity]:
@@ -103,9 +106,9 @@ class Session(Struct, frozen=True):
         return link, continuity
 
     def _connect(self) -> tuple[Link, Continuity, socket | None]:
-        """Call `_choose_target` once per command and cache the result.
+        """Choose the node and the CA to connect with, once per command, and cache the result.
 
-        A second call could fail in an outage.
+        Choosing again could fail during an outage.
         """
         given = self.given_link
         key = (self.server, self.token, self.fails_over, given and (given.ca, *given.servers))
@@ -226,8 +229,8 @@ _GO_TEMPLATE = re.compile(r"(?P<kind>(?:go-)?template(?P<file>-?file)?)=(?P<valu
 class OutputFormatType(click.Choice[str]):
     """The click type of ``--output``, which also accepts kubectl's formats.
 
-    ``wide`` means ``table`` where it is not a choice, because detail views are always wide. Formats that start with a
-    prefix from `TEMPLATE_FORMAT_PREFIXES` pass through unchanged. A ``go-template-file`` is read and becomes a
+    Commands without a ``wide`` format treat it as ``table``, because detail views are always wide. Formats that start
+    with a prefix from `TEMPLATE_FORMAT_PREFIXES` pass through unchanged. A ``go-template-file`` is read and becomes a
     ``go-template``.
     """
 

@@ -23,7 +23,10 @@ from hivemind.cli.specs.route_forms import parse_route
 from hivemind.cli.specs.strategy_options import make_strategy_body
 
 _MERGED_BY_FLAGS = ("health_check", "restart", "autoscale", "image_updates", "logging")
-"""Fields that a patch replaces entirely but a flag changes only partly, so current values are merged in."""
+"""The fields whose current values must be merged into the patch.
+
+A patch replaces such a field entirely, while a flag changes only a part of it.
+"""
 
 
 def make_service_change(

@@ -128,7 +128,10 @@ class LogSource(NamedTuple):
 
 
 def print_logs(session: Session, *owner: str, **options: Any) -> bool:
-    """Print the log of one resource, whose API path segments are `owner`. See `print_all_logs`."""
+    """Print the log of one resource, whose API path segments are `owner`.
+
+    Returns False if the user interrupted with Ctrl-C. The options are those of `print_all_logs`.
+    """
     return print_all_logs(session, [LogSource(owner)], **options)
 
 

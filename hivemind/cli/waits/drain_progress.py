@@ -105,7 +105,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
 
 
 def _describe_remaining(remaining: list[dict[str, Any]]) -> str:
-    """Return a text such as ``2 containers and 1 volume are``."""
+    """Describe how many containers and volumes remain on the node, as in ``2 containers and 1 volume are``."""
     counts = Counter("volume" if each.get("volume") == each["id"] else "container" for each in remaining)
     nouns = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for noun, count in sorted(counts.items()))
     return f"{nouns} {'is' if len(remaining) == 1 else 'are'}"

@@ -4,8 +4,9 @@ Each address has a task that works in rounds. A round queries the provider and t
 and moves the address if plan.py decides to. The target is committed to the replicated state before the provider is
 called, so a new leader continues the same move.
 
-A round starts when a node's fitness changes. Rounds also repeat at growing intervals, because a request whose response
-was lost may still take effect, and an operator may move the address by hand.
+A round starts when a node's suitability for holding the address (its fitness) changes. Rounds also repeat at growing
+intervals, because a request whose response was lost may still take effect, and an operator may move the address by
+hand.
 """
 
 from __future__ import annotations

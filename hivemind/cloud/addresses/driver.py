@@ -38,7 +38,7 @@ class Host(Struct, frozen=True, kw_only=True):
         macs: the MAC addresses of its interfaces, in lower case, if the provider reports them.
         interface_id: on AWS, its primary network interface.
         delivered_to: the private address that the provider translates the floating address to. It is "" if there is no
-            NAT, and a description if the provider does not report the address.
+            NAT. If the provider does not report that private address, this is a description of it instead.
         displaced: the public address that it would lose by receiving the floating address.
         obstacle: why it cannot receive the address, or "".
     """

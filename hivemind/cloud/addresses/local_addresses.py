@@ -43,7 +43,8 @@ class LocalAddresses:
 
     Args:
         record: the file that lists the addresses that this node added. No other address is ever removed.
-        bind: the address that the node listens on. Nodes on loopback share a machine, so they change nothing.
+        bind: the address that the node listens on. If it is a loopback address, several nodes share this machine, and
+            no interface is changed.
         caught_up: waits until the local state is up to date. Older state may lack an address that the node is serving.
     """
 

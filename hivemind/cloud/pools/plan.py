@@ -146,8 +146,8 @@ class _PoolPlanner:
     def surplus(self) -> int:
         """The number of machines that may be removed.
 
-        Unplaced tasks that need a machine of another pool are ignored: if they fitted on these machines, they would
-        already run there.
+        Unplaced tasks that are waiting for another pool's machine do not reduce this number. If they fitted on this
+        pool's machines, they would already run there.
         """
         return 0 if self.lacks or self.joining or self.creates else max(0, self.count - self.row.min)
 

@@ -54,7 +54,7 @@ def describe_data_at_risk(
 def describe_volumes_at_risk(state: State, node_id: str, moving: Collection[str] = ()) -> str:
     """Describe the volume data that would be lost with a node's disk, or return "" if there is none.
 
-    Unlike `describe_data_at_risk`, this ignores images, which a node hands over to other nodes when it leaves.
+    Images are ignored, because a node hands them over to other nodes when it leaves.
     """
     bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
     # The volume of a global app has data on each node.
@@ -93,7 +93,7 @@ def _list_node_volume_groups(state: State, node_id: str) -> list[VolumeGroup]:
 def _explain_group_needs_node(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
     """Return why a volume group (volumes replicated together) cannot lose a node, or "" if it can.
 
-    It can if all its replicas are up to date, and another node is free to take one.
+    The group can lose a node if all its replicas are up to date, and another node is free to hold a replica.
     """
     name, members = group.volumes[0], (group.writer, *group.mirror_ids)
     is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)

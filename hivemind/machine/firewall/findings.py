@@ -97,7 +97,7 @@ def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Seq
 def _find_allowed_senders(
     tables: Sequence[Table], packet: Packet, obstacles: Sequence[Blocker], internal: Sequence[Network]
 ) -> list[Network]:
-    """Return the addresses named in the rules from which `packet` might pass, even if others are dropped."""
+    """Return the source addresses, among those that the rules name, from which `packet` might be accepted."""
     named = dict.fromkeys(
         sender
         for obstacle in obstacles

@@ -38,7 +38,10 @@ _NAMES = {
 _ADDRESSES = {"-s": Field.SOURCE, "-d": Field.DESTINATION}
 _PARAMETERS = ("-m", "--comment", "--limit-burst", "--name", "--mask", "--rsource", "--seconds", "--hitcount")
 _FIRST_PACKET_RESULTS = {"--limit": True, "--set": True, "--update": False, "--rcheck": False, "-f": False}
-"""How rate limit, recent-sender and fragment matches evaluate for a new sender on an idle machine."""
+"""The results of rate limit, recent-sender and fragment matches for a first packet.
+
+They assume a new sender and an idle machine.
+"""
 _FIRST_CLIENT_PORT = 1024
 
 

@@ -51,7 +51,7 @@ _REJECTED = {
     "icmpv6": Match(Field.VERSION, ("ipv6",)),
     "tcp reset": Match(Field.PROTOCOL, ("tcp",)),
 }
-"""The condition that each kind of reject implies, which nft therefore omits from its listing."""
+"""The condition that each kind of `reject` statement implies. nft omits these conditions when it lists the rules."""
 _VERSIONS = {"ip": "ipv4", "ip6": "ipv6"}
 _PROTOCOLS = ("tcp", "udp", "icmp", "icmpv6", "igmp", "sctp", "dccp", "udplite", "esp", "ah")
 

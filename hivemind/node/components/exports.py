@@ -27,7 +27,9 @@ from runtime.user_urls import UserUrls
 
 
 class Tracing:
-    """The tracing components. Built before the agent, which reports container state changes to `containers`."""
+    """The tracing components. They are built before the agent, because the agent reports container state changes to
+    this object's `containers` attribute.
+    """
 
     def __init__(self, core: NodeCore, secrets: SecretReader) -> None:
         self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=clock.now_s)

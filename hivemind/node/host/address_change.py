@@ -2,8 +2,8 @@
 
 Gossip, the overlay network, the API's certificate and the container engine all receive the address at startup, so the
 daemon restarts to change it. Containers keep running. The daemon never abandons an address that is still on an
-interface, with one exception: it returns to its original address, in case it moved to a backup link during a long
-outage.
+interface, with one exception: it switches back to its original address when that returns. It may have moved to a backup
+link during a long outage.
 """
 
 from __future__ import annotations

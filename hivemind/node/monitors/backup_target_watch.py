@@ -1,7 +1,8 @@
 """Alerts when another cluster writes to the target of one of this cluster's backup schedules.
 
 This happens when a lost server comes back after its cluster was restored elsewhere. Both clusters then serve traffic.
-Backup object names contain an owner mark, so each cluster recognizes the other's objects, and both raise the alert.
+The name of each backup object identifies the cluster that wrote it, so each cluster recognizes the other's objects, and
+both raise the alert.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ _KIND = AlertKind.TARGET_SHARED
 def find_foreign_write(names: Iterable[str], own_mark: str, since_s: float, now_s: float) -> float | None:
     """Return the Unix time of another cluster's latest recent backup or WAL chunk after `since_s`, or None.
 
-    An object belongs to another cluster if the owner mark in its name is not `own_mark`.
+    Each object's name has a mark that identifies its cluster. This cluster's mark is `own_mark`.
     """
     times_s = []
     for text in names:

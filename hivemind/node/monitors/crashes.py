@@ -27,7 +27,8 @@ FILE = "crashes.json"
 CRASH_RETENTION_S = 6 * 3600.0
 """How long crashes are remembered.
 
-This exceeds the maximum retry backoff for work that crashes interrupt, because the backoff would otherwise reset.
+Work that a crash has interrupted is retried with a backoff. This time exceeds the maximum backoff, which would
+otherwise reset.
 """
 LOOP_CRASHES, LOOP_S = 3, 3600.0
 """A crash loop is this many crashes within this many seconds."""

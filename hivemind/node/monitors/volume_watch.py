@@ -33,7 +33,9 @@ CHECK_INTERVAL_S = 5.0
 REFRESH_S = 60.0
 """How often the numbers in active alerts are updated. Each update is a Raft log entry."""
 FULL_ROOM, NEARLY_FULL_ROOM, RECOVERED_ROOM = 0.2, 2.0, 2.4
-"""Thresholds for `Disk.room`. They correspond to 1 %, 10 % and 12 % free, capped at 1, 10 and 12 GiB."""
+"""The free-space thresholds (`Disk.room`) for full, nearly full and recovered. They correspond to 1 %, 10 % and 12 %
+free, capped at 1, 10 and 12 GiB.
+"""
 _KIND = AlertKind.VOLUME_FULL
 _MAX_LISTED_APPS = 3
 

@@ -32,7 +32,7 @@ _OVERDUE_ALERT_DELAY_S = 1800.0
 def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that raise, update or resolve the alert about `job`. `wall_s` is Unix time.
 
-    Plan these commands on the same state as the pruning of old runs, and propose them before the pruning.
+    The caller must plan the alert and the pruning of old runs from the same state, and propose the alert first.
     """
     if (hold := explain_run_blocker(state, job)) and wall_s >= compute_overdue_alert_time_s(job):
         headline = f"job {job.name} is overdue"

@@ -1,6 +1,7 @@
 """Raises an alert when a database writes its data outside its volumes, where a replacement would lose it.
 
-The alert also protects the database from being replaced (see `consensus.queries.volumes.data_holds`).
+While the alert is active, the cluster does not replace the database's container (see
+`consensus.queries.volumes.data_holds`).
 """
 
 from __future__ import annotations

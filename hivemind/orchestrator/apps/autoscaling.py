@@ -25,7 +25,7 @@ from hivemind.orchestrator.apps.cpu_use import CpuUsageHistory
 from runtime.supervision.error_boundary import catch_and_report
 
 DEFAULT_CORES = 1.0
-"""The cores that `cpu_target` is a percentage of, if the app requests no CPU."""
+"""The number of cores to which the `cpu_target` percentage refers, if the app requests no CPU."""
 MAX_GROWTH_FACTOR = 2
 MIN_GROWTH_STEP = 4
 """The maximum scale-up step: doubling the replica count or adding 4, whichever is more (as in Kubernetes)."""
@@ -176,9 +176,9 @@ def _ceil_with_tolerance(value: float) -> int:
 def apply_stabilisation_windows(
     history: Iterable[Recommendation], replicas: int, autoscale: Autoscale, now_s: float
 ) -> int:
-    """Return the count nearest to `replicas` that the scale-up and scale-down windows' recommendations allow.
+    """Return the replica count to scale to: as close to `replicas` as the recent recommendations allow.
 
-    Each window includes at least the latest recommendation.
+    The scale-up window and the scale-down window each include at least the latest recommendation.
     """
     history = list(history)
     up, down = (

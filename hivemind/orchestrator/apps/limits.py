@@ -33,9 +33,9 @@ class Limits(Struct, frozen=True):
 def compute_rollout_limits(state: State, app: App, deployment: Deployment | None) -> Limits:
     """Return the limits of the deployment's strategy. Restarts and drains replace one replica at a time.
 
-    Replicas that must not run twice (`keep_lost`) stop first, and so does a restarted singleton (an app's only replica,
-    which should not overlap with its replacement). In a drain, a singleton stays until its replacement is serving,
-    because there may be no node for the replacement.
+    Replicas that must not run twice (`keep_lost`) stop before their replacements start. So does a singleton that is
+    being restarted. A singleton is an app's only replica, which should not overlap with its replacement. In a drain, a
+    singleton stays until its replacement is serving, because there may be no node for the replacement.
     """
     if deployment is None:
         stops_first = app.spec.keep_lost or _restarts_singleton(state, app)

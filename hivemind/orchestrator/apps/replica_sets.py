@@ -99,9 +99,9 @@ def _assign_revisions(
 ) -> dict[int, int]:
     """Choose a revision for each slot.
 
-    `wanted` gives each revision's share of the slots. A slot keeps its tasks' revision while that share lasts, and the
-    newest revision is handled first. The rest of a share goes to empty slots, then to slots whose tasks are not
-    serving, and then to any other slots.
+    `wanted` says how many slots each revision should have. Slots that already run a revision keep it, up to that
+    number, starting with the newest revision. A revision that needs more slots takes empty slots first, then slots
+    whose tasks are not serving, and then any others.
     """
     revisions: dict[int, int] = {}
     left = {share.revision: share.replicas for share in wanted}

@@ -1,8 +1,9 @@
 """Rolling replacement of outdated replicas: those of restarted apps, on draining nodes, or of old revisions.
 
 A replacement gets the old replica's slot (replica number). By default the replacement starts first, and the old replica
-stops once the new one is serving. If no node has capacity for the replacement, the old replica stops if the limits
-allow one to be unavailable. Otherwise the old replica stays, and the pending replacement reports why.
+stops once the new one is serving. If no node has capacity for the replacement, the old replica stops first, provided
+that the rollout limits allow an unavailable replica. Otherwise the old replica stays, and the pending replacement
+reports why.
 
 A replacement that must be the only writer of a volume starts after the old replica has ended. The old replica then
 stops only once the replacement is ready to start, so nothing stops if the image or a node is missing. No deployment or
@@ -202,8 +203,9 @@ def _may_serve(state: State, task: Task) -> bool:
 def _may_stop_first(state: State, app: App, old: list[Task], revision: int) -> bool:
     """Return whether a slot's old tasks may stop before their replacement has a node.
 
-    During a deployment they may if none of them is serving, since the new revision may repair the app. After a
-    deployment that completed without capacity for all replicas, they may if they belong to another revision.
+    During a deployment, they may stop if none of them is serving, since the new revision may repair the app. A
+    deployment can also complete without capacity for all replicas. After that, leftover tasks of another revision may
+    stop.
     """
     if app.rollout:
         return not any(state.serves(task) for task in old)

@@ -155,7 +155,8 @@ def _monitor_new_replicas(
 
 
 def _check_domain_errors(state: State, app: App, deployment: Deployment) -> Decision | None:
-    """Wait while the app's domains have returned errors since the new replicas took over. Fail if they persist.
+    """Return a wait while the app's domains return errors after the switch to the new replicas, or a failure if the
+    errors persist.
 
     Do not fail while other apps of the stack are still being replaced, because the errors may be theirs.
     """

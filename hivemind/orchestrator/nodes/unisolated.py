@@ -1,4 +1,4 @@
-"""Reschedules tasks that are stuck on a node which cannot provide the network isolation that they need."""
+"""Reschedules tasks that are stuck because their node cannot provide the network isolation that they need."""
 
 from __future__ import annotations
 

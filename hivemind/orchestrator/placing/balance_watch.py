@@ -73,7 +73,7 @@ class RebalanceTrigger:
         return any(a is not b for a, b in zip(_basis(state), self._basis, strict=True))
 
     def _has_node_become_stable(self, state: State, wall_s: float) -> bool:
-        """Return whether a node has been ready for `rebalance_settle_s`, and had not been at the last search."""
+        """Return whether any node's time in the ready state has passed `rebalance_settle_s` since the last search."""
         return any(self._looked_wall_s < at_s <= wall_s for at_s in self._settle_times_s(state))
 
     def _settle_times_s(self, state: State) -> list[float]:

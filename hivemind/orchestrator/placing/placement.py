@@ -165,7 +165,9 @@ def _make_place_commands(state: State, decisions: list[Placement]) -> list[Place
 def _enforce_single_writers(
     state: State, pending: Iterable[PlacementRequest], decisions: Iterable[Placement]
 ) -> list[tuple[PlacementRequest, Placement]]:
-    """Among new tasks that must not write to the same volume, place only the first, and make the others wait."""
+    """If several new tasks need to be the only writer of the same volume, place only the first, and make the others
+    wait.
+    """
     allowed: list[tuple[PlacementRequest, Placement]] = []
     writers: dict[tuple[str, str], list[Task]] = {}
     for (task, wish), decision in zip(pending, decisions, strict=True):
@@ -188,9 +190,10 @@ def _place_tasks_awaiting_writers(
 ) -> list[Placement]:
     """Decide on tasks that must not start until another task has stopped writing to a volume.
 
-    `writers` maps each waiting task's id to that other task. A task that belongs on its writer's node is assigned there
-    now, so that it can prepare its container. Other tasks wait without a node. If a task would fit nowhere even without
-    its writer, its message says so, so that the writer is not stopped needlessly.
+    `writers` maps each waiting task's id to that other task. A task that will run on the same node as that writer is
+    assigned there now, so that it can prepare its container. Other tasks wait without a node. If a task would fit
+    nowhere even after the writer has stopped, its message says that. This keeps the writer from being stopped
+    needlessly.
     """
     reserved = dict(snapshot.reserved)
     for writer in {writer.id: writer for writer in writers.values()}.values():

@@ -15,9 +15,9 @@ from runtime.supervision.error_boundary import UnitErrorBoundary, catch_and_repo
 
 _NEVER = float("inf")
 _RECENT_S = 60.0
-"""Minimum age at which an existing run counts as the run for a due time.
+"""Minimum age at which an existing run is accepted as proof that a scheduled time was already handled.
 
-A younger run may be a late run for the previous due time.
+A younger run may be a late run for the previous scheduled time.
 """
 
 

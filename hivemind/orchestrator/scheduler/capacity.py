@@ -32,7 +32,7 @@ node full of such tasks would look empty.
 class ReservedResources(Struct, frozen=True):
     """The sum of the requests of all tasks on one node. CPU is in thousandths of a core, so that sums are exact.
 
-    `nominal_millis` is the same as `cpu_millis`, but counts NOMINAL_MILLIS for each task without a CPU request.
+    `nominal_millis` is the CPU total used for ranking nodes: each task without a CPU request counts as NOMINAL_MILLIS.
     """
 
     cpu_millis: int = 0

@@ -29,8 +29,8 @@ class NetworkRestriction(Struct, frozen=True):
 
     Attributes:
         name: a description of the restriction, for messages.
-        namespace: the namespace that a node's label must list for the task to run there without enforcement; "" if no
-            label can allow that.
+        namespace: the task's namespace. A node without the overlay may still run the task if its label lists this
+            namespace. "" if no such exception is possible.
         bypass: the app setting that would bypass the restriction even with the overlay, or "".
     """
 
@@ -65,7 +65,7 @@ def find_pool_requirement(
     """Return the storage pool requirement (`Demand.pool`) of a task that mounts `volumes`, if any.
 
     `coming` lists the task's volumes that do not exist yet and will be created in a pool. A node that already has the
-    data is never rejected, and cluster-wide defaults never exclude a node.
+    data is never rejected, and a pool that only the cluster-wide default policy asks for never excludes a node.
     """
     policies = (state.volume_policies.get(name) for name in sorted(volumes))
     new = [each.volume for each in policies if each and each.needs_pool and state.volumes[each.volume].node_id is None]
@@ -97,7 +97,7 @@ class Demand(Struct, frozen=True):
         spread: the node label over whose values the app's replicas are spread.
         architectures: the CPU architectures that all of the task's images support; the node must run one of them. Empty
             if unknown.
-        host_ports: the task's published ports that another program occupies on some node.
+        host_ports: those of the task's published ports that a program outside Hivemind occupies on some node.
         host_paths: the host paths that the task mounts; `volume_paths`: the host paths of its volumes.
         foreign_volume: an existing volume that has the name of the replica's own volume, but was not created for the
             app.

@@ -67,7 +67,7 @@ class ExplainedPlacement(Struct, frozen=True, kw_only=True):
 
 
 def place_with_explanations(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[ExplainedPlacement]:
-    """Return the same decisions as `place`, each with its reasons."""
+    """Choose a node for each of `tasks` in order, and return each decision together with its reasons."""
     batch = _PlacementBatch(snapshot, tasks)
     return [batch.place_and_explain(task) for task in tasks]
 

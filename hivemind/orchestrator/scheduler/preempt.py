@@ -95,7 +95,7 @@ def plan_preemptions(
 
     Tasks that no preemption would help are left out. Some tasks never preempt others: tasks that mount a local volume
     (the volume decides where they run), tasks with host networking (preemption frees no port), tasks that need devices
-    (they wait for free ones), and tasks in cloned namespaces (they only use free capacity).
+    (they wait for free ones), and tasks of stack clones (they only use free capacity).
     """
     asking = [(task, pending) for task, pending in failed if not (pending.demand.volumes or pending.demand.bound_ports)]
     asking = [(task, pending) for task, pending in asking if not pending.demand.devices]

@@ -32,7 +32,7 @@ class RestoreForecast(Struct, frozen=True):
 
 
 def predict_restore(state: State, row: Restore) -> RestoreForecast:
-    """Predict a restore, keeping the volumes on their nodes unless the services can only start elsewhere.
+    """Predict a restore's outcome. Volumes stay on their current nodes, unless the services can only start elsewhere.
 
     Raises `NoPlace`.
     """

@@ -38,7 +38,7 @@ from consensus.store.tables import list_keys
 
 MAX_FAILURES, MAX_REPLICAS = 5, 3
 ADOPTION_MIN_UPTIME_S = 1.0
-"""How long a service without checks or ports must run before it takes over from the Compose project that its stack
+"""Minimum uptime of a service without health checks or ports, before it takes over from the Compose project that it
 replaces.
 
 The site is down during this time.
@@ -135,7 +135,7 @@ def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: 
 
 
 def _find_service_up_time_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
-    """Return when a service counts as up, as for ``docker compose up --wait``.
+    """Return the time at which a service counts as up, by the rules of ``docker compose up --wait``.
 
     The service is monitored for longer once it has taken over from the Compose project.
     """

@@ -24,7 +24,7 @@ from consensus.store.state import State
 def list_unconfirmed_write_alerts(state: State) -> Iterator[tuple[str, Problem]]:
     """Yield each namespace whose writes no mirror confirms, together with the alert to raise.
 
-    A new writer that has not recorded its in-sync mirrors yet raises no alert.
+    There is no alert while a node that has just taken over the volumes has not yet recorded its in-sync mirrors.
     """
     for namespace in state.list_terms(lookups.DURABLE_APPS):
         for group in list_groups_delaying_responses(state, namespace):
@@ -43,7 +43,7 @@ def list_unconfirmed_write_alerts(state: State) -> Iterator[tuple[str, Problem]]
 
 
 def has_single_reachable_copy(state: State, namespace: str) -> bool:
-    """Return whether any volume group that the namespace's durable responses wait for has only one reachable copy.
+    """Return whether the namespace's durable responses depend on a volume group that has only one reachable copy.
 
     If so, the namespace already has this module's alert, or will get it when the failover ends.
     """

@@ -148,7 +148,7 @@ class _Planner:
     def plan_co_mounted_volumes(self, volume: str) -> None:
         """If `volume` has no data yet, plan the volumes that are mounted together with it.
 
-        The first container of an empty volume waits until its other volumes are in the storage pool.
+        The first container to mount an empty volume waits until that container's other volumes are in the storage pool.
         """
         if not self._layout.list_group_volumes(volume):
             for name in sorted(self._layout.get_co_mounted_volumes(volume)):

@@ -156,7 +156,7 @@ def explain_min_available_block(state: State, group: VolumeGroup) -> str:
 
 
 def _stops_before_or_with(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
-    """Return whether the apps of `other` stop before, or together with, the apps of `group`.
+    """Return whether the apps of the volume group `other` stop before, or together with, the apps of `group`.
 
     One plan may start several handovers, so groups that wait for a drain are ordered by id.
     """

@@ -3,8 +3,9 @@
 A writer (the node with a volume's live data) may serve only while it holds a lease, so a failover is safe once the
 lease has expired. All times are on this node's monotonic clock.
 
-The writer measures its lease from before it sent the request, and the leader confirms its leadership after receiving
-the request. A lease from an earlier term therefore expires no later than a lease granted at the start of this term.
+The writer counts its lease from the moment just before it sent the request. The leader confirms that it still leads
+after it has received the request. A lease from an earlier term therefore expires no later than a lease granted at the
+start of this term.
 """
 
 from __future__ import annotations
@@ -36,7 +37,11 @@ class Leases:
     def choose_lag_bounds(
         self, state: State, group: VolumeGroup, lags: Mapping[str, float], now_s: float
     ) -> dict[str, float]:
-        """Return the `lag_bounds` to commit before the group's writer, which reports `lags`, is granted a lease."""
+        """Return the upper bounds on the mirrors' replication lag to commit before the group's writer is granted a
+        lease.
+
+        `lags` are the lags that the writer reports.
+        """
         max_loss_s, before = merge_policies(state, group.volumes).max_loss_s, self._low_since_s.get(group.id, {})
         low = (each for each in group.mirror_ids if lags.get(each, math.inf) + RENEW_S <= max_loss_s)
         self._low_since_s[group.id] = since_s = {each: before.get(each, now_s) for each in low}
@@ -47,7 +52,8 @@ class Leases:
         }
 
     def grant(self, state: State, node_id: str, copies: Mapping[str, str], now_s: float) -> dict[str, float]:
-        """Grant leases for the copies that may keep serving, and return the durations in seconds by engine name.
+        """Grant leases for the volume copies that may keep serving. Return the durations in seconds, by the container
+        engine's volume name.
 
         `copies` maps the container engine's volume names to Hivemind's. `state` must include all entries that were
         committed when the request arrived.
@@ -76,7 +82,7 @@ class Leases:
     def compute_last_alive_s(self, group: VolumeGroup) -> float:
         """Return the latest time at which a dead writer can still have been serving.
 
-        After that time, a live writer would have requested a renewal.
+        A writer that was still alive after that time would have asked to renew its lease.
         """
         if group.long_lease_s:
             return self.compute_end_s(group)

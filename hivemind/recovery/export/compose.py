@@ -49,7 +49,8 @@ _CLUSTER_ONLY_FIELDS = (
 )  # fmt: skip
 """The spec fields that are meaningful only in a cluster, and are dropped.
 
-A set field that is in none of these three lists is reported to the user, so a new field is never lost silently.
+If a spec sets a field that none of this module's three field lists names, the user is told, so a new field is never
+lost silently.
 """
 _HOST_ACCESS = ("privileged", "cap_add", "devices", "security_opt", "pid", "ipc")
 _FACT = re.compile(r"\$\((\w+)\)")

@@ -60,15 +60,16 @@ class ExportablePoint(ABC):
     Each method verifies the checksum at the end, so its output is valid only after it has returned.
 
     Attributes:
-        doubt: why this point should not be chosen by default, or "".
+        doubt: the reason not to choose this point by default, or "" if there is none.
         is_automatic: whether it may be chosen by default or by time. If not, only its ID or kind selects it.
         describe_alternatives: describes the points of other clusters that a selection by time could also have meant.
-        warn_of_absent: returns warnings about newer recovery points, up to the given time, whose manifest is missing.
+        warn_of_absent: takes a time, and returns warnings about recovery points between this one and that time whose
+            manifest is missing.
         newer_commits: a note about archived database commits that this point does not include, or "".
         wal_gaps: the gaps in the WAL archives of the point's stack or schedule.
         salvages: whether to skip damaged files, if the format allows it.
-        damaged_files: the paths of the damaged files found so far, as keys. It is always empty except for a stack's
-            recovery point.
+        damaged_files: a dict whose keys are the paths of the damaged files found so far. It is always empty except for
+            a stack's recovery point.
     """
 
     summary: PointSummary

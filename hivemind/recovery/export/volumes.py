@@ -63,7 +63,7 @@ _Opened = AbstractAsyncContextManager[AsyncIterator[bytes]]
 class _StoredPoint(ExportablePoint):
     """A recovery point that is stored as one compressed stream.
 
-    `read` opens the stream. `read_part` does the same, but may omit everything except the given path.
+    `read` opens the stream. `read_part` opens a stream that contains the given path, and may omit everything else.
     """
 
     def __init__(

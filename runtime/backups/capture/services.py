@@ -16,7 +16,7 @@ from runtime.peers.nodes import NOTHING, Service
 from runtime.volumes.gateway import VOLUME_ERRORS
 
 NO_FREEZER = "the containers cannot be frozen on their node"
-"""A CAPTURE result for which a retry would not help."""
+"""The result of CAPTURE if the node is unable to freeze containers at all, so that a retry would not help."""
 _LONG_S = 30 * 86400.0
 """Effectively no timeout: a node aborts a step that makes no progress, and the peer channel detects a failed node."""
 

@@ -57,7 +57,8 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
 
     Attributes:
         scratch: a directory on disk for the changes that are read during a freeze.
-        find_witness: returns the snapshot observer for a volume whose database archives its WAL to the repository.
+        find_witness: returns the observer that is told about a volume's snapshot, so that the snapshot can serve as a
+            base backup. Only a volume whose database archives its WAL to the repository has one.
         ordinary_files: for each recently scanned volume, the files known not to be databases (`Scan.ordinary`).
     """
 

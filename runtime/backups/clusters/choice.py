@@ -2,8 +2,8 @@
 
 A repository can hold the backups of several clusters, because each disaster recovery creates a new one. A cluster that
 reads its own repository uses its own backups and its ancestors'. For any other repository, a command uses the backups
-of the clusters that no restore has replaced (`incarnations.list_current_clusters`). If the user could have meant
-another cluster, the command says so.
+of the clusters that no restore has replaced (`incarnations.list_current_clusters`). If the choice is ambiguous, the
+command's output mentions the other clusters.
 """
 
 from __future__ import annotations

@@ -170,7 +170,8 @@ async def _read_position(repository: Repository, incarnation: str, at_s: float) 
 async def read_incarnation(repository: Repository, incarnation: str, *, exact: bool = True) -> Incarnation | None:
     """Read a cluster's lineage and state times, or return None if it has saved no state.
 
-    `exact` is as in `list_state_times_s`. Raises StoreError.
+    With `exact`, states whose write order was not recorded are downloaded to determine it. Otherwise they are sorted by
+    time. Raises StoreError.
     """
     if not (times_s := await list_state_times_s(repository, incarnation, exact=exact)):
         return None
@@ -233,7 +234,8 @@ def select_state_time_s(times_s: Sequence[float], until_s: float) -> float:
 def is_point_after_state(times_s: Sequence[float], point_s: float, state_s: float) -> bool:
     """Return whether a recovery point was made after a state, even if the clock was wrong for one of them.
 
-    A daemon saves a state when it starts, so the state just before the point's time used the same clock as the point.
+    A daemon saves a state whenever it starts. The last state dated before the point was therefore timed by the same
+    clock as the point.
     """
     current_s = select_state_time_s(times_s, point_s)
     return current_s < point_s and times_s.index(current_s) <= times_s.index(state_s)

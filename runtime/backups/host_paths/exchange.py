@@ -60,7 +60,7 @@ class WorkDirectory:
     def exchange(self, incoming: str, outgoing: str, is_excluded: FileFilter | None) -> list[str]:
         """Move the current contents to the folder `outgoing`, and move the contents of `incoming` into place.
 
-        Returns the result of `keep_excluded`: the excluded files that could not be kept.
+        Files that the backup excludes are kept in place. Returns those that could not be kept.
         """
         new, old, lost = self.path / incoming, self.path / outgoing, list[str]()
         with self._open_live_directory() as live:

@@ -82,7 +82,8 @@ def describe_paths(paths: Sequence[str]) -> str:
 def suggest_removal(stack: str, point_id: str) -> str:
     """Return the commands that delete a recovery point, for use in a message.
 
-    Two are given because, for a damaged copy of a repository, `backup rm` would delete the intact original.
+    Two commands are given, because `backup rm` acts on the cluster's own repository. If the damage is in a copy of that
+    repository, it would delete the intact original.
     """
     return (
         f"`hivemind backup rm {stack} {point_id}` if this is the cluster's current repository, and otherwise"

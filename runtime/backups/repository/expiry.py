@@ -107,7 +107,7 @@ async def expire_unlisted(folders: StackFolders, key: str) -> None:
 class StackPrune:
     """Deletes a stack's expired backups and their unused data.
 
-    The arguments are as for `Repository.prune`. Methods raise StoreError.
+    `Repository.prune` is the caller, and documents the arguments. Methods raise StoreError.
     """
 
     def __init__(self, folders: StackFolders, last: LastCheck, before_s: float, *, resumes: bool) -> None:

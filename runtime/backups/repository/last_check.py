@@ -37,8 +37,9 @@ class LastCheck:
     """The in-memory check results for one stack. Losing them only causes extra checks.
 
     Attributes:
-        walked_s, whole, packs: when the trees were last walked, the IDs of the points that had all their blobs, and the
-            size of each pack. A new point is added to `whole`, since its backup has already checked its blobs.
+        walked_s, whole, packs: `walked_s` is when the directory trees were last walked. `whole` holds the IDs of the
+            points that had all their blobs then, and `packs` the size of each pack. A new point is added to `whole`,
+            since its backup has already checked its blobs.
         read_s, intact: when the small metadata objects were last read, and whether each corrupt or formerly corrupt
             object was readable then.
         collected_s, deferred: when unused packs were last deleted, and the deletion markers (tombstones) whose packs

@@ -52,7 +52,9 @@ class PointListing(Struct, frozen=True):
         return list(self.damaged.values())
 
     def select(self, wanted: str | None) -> RecoveryPoint:
-        """Like `select_point`, but raise RepositoryDamaged instead of silently skipping a damaged point."""
+        """Return the recovery point that `wanted`, an id or a time, selects. Raises RepositoryDamaged if that would
+        silently skip a damaged point, and NoSuchPoint if no single point matches.
+        """
         limit_s = parse_selector_cutoff(wanted)
         matching = [
             each

@@ -150,7 +150,8 @@ class Repository:
             raise NoRepository(f"{self.location} has a different backup repository ({found} instead of {self.id})")
 
     async def probe(self) -> None:
-        """Like `check`, but also test that this machine can write, read and list objects.
+        """Check that the repository is at the location, and that this machine can write, read and list its objects.
+        Raises NoRepository if it is not there.
 
         Raises DeletionRefused if it cannot delete, unless the repository is append-only.
         """
@@ -291,7 +292,9 @@ class Repository:
         volume: str,
         is_doubtful: bool = False,
     ) -> StoredData:
-        """Store a database dump in the format of `dump_format`. The options are as for `begin_files`."""
+        """Store a database dump in the format of `dump_format`. With `is_doubtful`, stored data may be damaged, so none
+        is reused without being read.
+        """
         if self.writes_restic:
             async with self.begin_files(name, point_id, None, volume=volume, is_doubtful=is_doubtful) as backup:
                 assert isinstance(backup, SnapshotBackup)
@@ -393,7 +396,7 @@ class Repository:
         await self.check_volumes(point)
 
     async def check_volumes(self, point: RecoveryPoint) -> None:
-        """Check that the volumes' blobs are present. This part of `check_point` reads the stack's whole index."""
+        """Check that the blobs of the point's volumes are present. This reads the stack's whole index."""
         if point.snapshots:
             async with self._open_blobs(point) as blobs:
                 for entry in (each for each in point.volumes if each.data.tree):
@@ -427,7 +430,7 @@ class Repository:
                 await reading.verify_packs(blobs, packs)
 
     async def check_manifest(self, point: RecoveryPoint) -> None:
-        """Check the manifest and the sizes of its objects. This part of `check_point` takes only a few requests."""
+        """Check the point's manifest and the sizes of its objects. This takes only a few requests."""
         await self._open_manifests(point.incarnation).read(make_manifest_name(point))
         store = self._open_data(point)
         check_objects(store, point.objects, await store.list_sizes())
@@ -515,7 +518,7 @@ class Repository:
 
         Args:
             only: a path such as `a/b`. The tar may then omit everything except that path, its parents and its contents.
-            lost: as for `restore_files`.
+            lost: if given, a damaged snapshot is salvaged, and the paths of its damaged files are appended here.
         """
         async with self._mark_damage(point), AsyncExitStack() as stack:
             if entry.data.tree:
@@ -591,7 +594,8 @@ class Repository:
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
     async def record_expected_point(self, name: str, point_id: str) -> None:
-        """Mark a remembered recovery point as an orphan, if its stack has pack files but no manifest at all.
+        """Mark a recovery point as an orphan, which protects its data from pruning. This is for a point that the
+        cluster remembers, in a stack that has pack files but no manifest at all.
 
         In an unfinished copy of the repository, there may be no other sign that those packs are in use.
         """
@@ -636,7 +640,8 @@ class Repository:
         """Find a stack's damaged points and orphans in this incarnation. Nothing is deleted.
 
         Args:
-            before_s: as for `prune`.
+            before_s: a time at which no backup of the stack was running. Data from later backups is not reported as
+                orphaned.
             is_doubtful: whether to read the small objects of a large stack even if they were read within a day.
         """
         points, last = (await self.list_points(name, self._require_incarnation())).points, self._checks[name]

@@ -101,7 +101,7 @@ class SealedStore:
 
     @asynccontextmanager
     async def read_blocking(self, name: str) -> AsyncIterator[Iterator[bytes]]:
-        """Like `read`, for a consumer in a worker thread."""
+        """Open an object, and yield a blocking iterator over its decrypted chunks, for use in a worker thread."""
         key = self._derive_key(name)
         async with AsyncExitStack() as stack:
             try:

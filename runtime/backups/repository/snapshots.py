@@ -43,7 +43,8 @@ async def hash_passphrase(passphrase: str) -> Passkey:
 class ResticStores:
     """Opens the restic repositories of all stacks. All methods raise StoreError.
 
-    `check` and `cache` are as for `ResticStore`.
+    `check` raises StoreError unless the location holds the right repository. `cache` is a local directory for cached
+    indexes and trees.
     """
 
     def __init__(
@@ -63,7 +64,9 @@ class ResticStores:
         return SealedStore(self._location, self._key, [_RESTIC], self._check)
 
     async def read_passphrase_hash(self) -> Passkey | None:
-        """Return the stored passphrase hash, or None if the current passphrase has not been entered in this version."""
+        """Return the stored passphrase hash, or None if no user has entered the current passphrase since the upgrade to
+        a version that stores the hash.
+        """
         try:
             stored = msgspec.json.decode(await self._open_keys().get(_PASSKEY), type=_StoredPasskey)
         except (RepositoryDamaged, msgspec.DecodeError):

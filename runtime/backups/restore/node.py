@@ -33,8 +33,8 @@ from runtime.volumes.results import DumpFailed, VolumeBusy, VolumeError, VolumeU
 log = structlog.get_logger()
 
 MAX_FAILURES, MAX_FAILURES_IN_CLUSTER_RESTORE = 3, 30
-"""The maximum attempts for a step with transient errors. A restored cluster has no other data to run on, so it retries
-for about half an hour.
+"""The maximum number of attempts for a step with transient errors. The higher limit applies when a whole cluster is
+restored: it has no other data to run on, so it retries for about half an hour.
 """
 MAX_INTERRUPTIONS = 10
 """The number of extra attempts allowed for daemon restarts.

@@ -78,7 +78,7 @@ class BuildSession:
         self._server = GrpcServer(self._route_grpc_call)
 
     def handle(self, data: bytes) -> bytes:
-        """Process bytes from the engine and return the bytes to send back, as `GrpcServer.handle` does.
+        """Process bytes from the engine and return the bytes to send back.
 
         Blocks while reading the build context. Also raises MessageInvalid and OSError.
         """

@@ -63,8 +63,10 @@ class DockerBuilds(DockerPushes):
         If the engine accepts a BuildKit session, `inputs` is used instead of the archive. This is preferred, because
         BuildKit keeps two copies of each uploaded archive in its cache. `inputs` is required if `context` is None.
 
-        BuildKit ignores `limits`: see `step_cgroups`. `check_step` is called with the name of each BuildKit step before
-        that step's output, and may abort the build by raising BuildFailed. For `local_only`, see `BuildSession`.
+        BuildKit ignores `limits`, so `step_cgroups` enforces them separately. `check_step` is called with the name of
+        each BuildKit step before that step's output, and may abort the build by raising BuildFailed. With `local_only`,
+        BuildKit is refused even anonymous access to registries that ask for tokens, and uses the engine's own images
+        instead.
 
         Raises:
             BuildFailed: a step failed, or the Dockerfile is invalid.

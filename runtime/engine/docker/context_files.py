@@ -166,7 +166,7 @@ def _list_glob_candidates(folder: ContextEntry, pattern: str) -> list[str]:
 
 
 def _make_entry(member: tarfile.TarInfo, descriptor: int) -> ContextEntry | None:
-    """Convert a tar member to an `ContextEntry`, or return None for a type that only the engine can unpack."""
+    """Convert a tar member to a `ContextEntry`, or return None for a type that only the engine can unpack."""
     kind = tarfile.REGTYPE if member.isreg() else member.type
     if member.issparse() or kind not in (tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.FIFOTYPE):
         return None

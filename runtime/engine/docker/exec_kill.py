@@ -61,9 +61,9 @@ Orphans would be reparented to the container's first process. If that is Postgre
 of its own and ends all sessions. The processes are stopped before they are killed, so that none mistakes another's
 death for the end of its input.
 
-A shell in a loop starts a new child at once. So from the third round on, SIGINT is sent to parents that catch it (the
-bit of value 2 in the signal masks) and to the children that it would kill. As after Ctrl-C, the shell then reaps its
-child and exits.
+A shell in a loop starts a new child at once. So from the third round on, the script also sends SIGINT. The signal goes
+to parents that have a SIGINT handler (the bit of value 2 in the signal masks), and to children that SIGINT would kill.
+As after Ctrl-C, the shell then reaps its child and exits.
 """
 _KILL_REST = """
 again=yes

@@ -35,8 +35,9 @@ REMEMBERED_LINES = 400_000
 This is more than a 10 MiB log file can hold, since each line takes 60 bytes in addition to its text.
 """
 CHECKED_BYTES = 1024 * 1024
-"""After reading this much since the last check, every pause is checked, even if the reader kept up: Docker may have
-switched files."""
+"""After this many bytes without a check for missing lines, every pause between timestamps is checked. Docker may have
+switched log files even if the reader kept up.
+"""
 _MAX_DISORDER_S = 0.001
 """How far the times of stdout and stderr may be out of order: two threads write them."""
 _NEAR_LINES = 1000
@@ -88,9 +89,9 @@ class _DuplicateFilter:
 class FollowedLog(AsyncIterator[LogLines]):
     """An iterator over the live log stream `live` that fills in the lines the engine skipped.
 
-    If the skipped lines have been rotated away, a notice is inserted instead. It checks for missing lines in three
-    cases: between two lines if the later line had already been written when the earlier line was read, after
-    `CHECKED_BYTES` without a check, and at the end of the log.
+    If the skipped lines have been rotated away, a notice is inserted instead. The iterator checks for missing lines in
+    three cases: when the reader has fallen behind, after `CHECKED_BYTES` without a check, and at the end of the log.
+    The reader is behind if a line had already been written when the previous line was read.
 
     Args:
         between: reads the log between two times, in Unix seconds of the engine's clock.

@@ -95,8 +95,9 @@ def image_layers(document: Mapping[str, Any], history: Iterable[Mapping[str, Any
     """Return an image's layers, from GET /images/{name}/json and /images/{name}/history (newest step first).
 
     Only the first response has the layers' digests. Only the history has their sizes, mixed with steps that made no
-    layer. Steps of size 0 are omitted, so the nth remaining step made the nth layer or a later one. Pairing it with the
-    nth digest is safe, because images that share a step's layer also share the nth layer.
+    layer. This function drops the steps of size 0, and pairs the nth remaining step with the nth digest. If an empty
+    layer was dropped, that digest belongs to a lower layer than the step's own. That is safe, because images that share
+    a layer also share all layers below it.
     """
     steps = [decoded(ImageHistoryEntry, each) for each in history][::-1]
     digests = decoded(Image, document).root_fs.layers or []

@@ -3,7 +3,8 @@
 Since API version 1.45 (Docker 26), the engine does this itself and never leaves the volume. On older engines the
 subdirectory is bind-mounted by its host path, where the engine would follow symbolic links to anywhere. So the daemon
 checks the path before each start, which requires it to be root on that machine. A running container could still insert
-a link between the check and the start, so users whose permissions are limited to a namespace may not use such mounts.
+a link between the check and the start, so users whose permissions are limited to a namespace may not use sub-path
+mounts on older engines.
 """
 
 from __future__ import annotations

@@ -68,7 +68,7 @@ class EngineConnection:
         return answer
 
     async def json(self, kind: type[T], method: str, path: str, **options: Any) -> T:
-        """Send a request as `request` does, and decode the JSON response as `kind`."""
+        """Send a request, read the whole response, and decode its JSON as `kind`."""
         body = (await self.request(method, path, **options)).body
         try:
             return msgspec.json.decode(body, type=kind)

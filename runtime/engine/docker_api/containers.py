@@ -114,7 +114,7 @@ class DockerContainer:
         )
 
     async def restart(self, *, t: int | None = None) -> None:
-        """Stop as `stop` does, then start.
+        """Stop the container, killing it after `t` seconds, and start it again.
 
         Calls POST /containers/{id}/restart.
         """

@@ -77,7 +77,9 @@ from runtime.engine.reserve import CombinedLimits, Reserve
 from runtime.engine.sub_directories import make_sub_directory
 
 _MANY_MOUNTS = 32
-"""The number of mounts from which they are linked in a worker thread. Each takes several file system calls."""
+"""A task with at least this many mounts has them linked in a worker thread. Each mount takes several file system
+calls.
+"""
 _SHIM_PROGRAM = str(Path(__file__).with_name("shim.py"))
 _CANNOT_START_EXIT_CODE = 127
 _STOP_SIGNAL = "SIGTERM"

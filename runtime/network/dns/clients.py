@@ -26,8 +26,8 @@ class Client(Struct, frozen=True):
         isolation: the client's network isolation; None outside containers, and for containers on the host network.
         neighbours: other namespaces that have apps in the client's networks. They are searched after the client's own
             namespace.
-        skips_other_tenants: set for the first pass of a lookup, in which a name such as `web.shop` does not match
-            another tenant's resources.
+        skips_other_tenants: whether a name such as `web.shop` must not match another tenant's resources. This is set
+            for the first pass of a lookup, so that other tenants are searched last.
         task_id: the client's own task, if it is a container.
     """
 

@@ -97,8 +97,8 @@ def targets(
     cluster. `web.shop` means the service in namespace `shop`. Kubernetes names, such as `web.shop.svc.cluster.local`,
     mean the same. Services that the client may not connect to are invisible to it.
 
-    Namespaces of other tenants are searched last. Otherwise their app `vip` in a namespace `web` would capture
-    `vip.web`.
+    Namespaces of other tenants are searched last. Otherwise another tenant could hijack `vip.web`, the virtual address
+    of the service `web`, by creating an app `vip` in a namespace `web`.
 
     A service with a stable address resolves to that virtual address. So does a service whose ports differ from its
     containers' ports, because clients would not find those ports on the replicas. With `replicas`, both resolve to the
@@ -114,7 +114,7 @@ def targets(
 
 
 def find_service(state: State, name: str, client: Client) -> str | None:
-    """Return the key of the service that `name` refers to for `client` (see `targets`), or None."""
+    """Return the key of the service that the DNS name `name` refers to for `client`, or None."""
     for suffix in _KUBERNETES:
         name = name.removesuffix(suffix)
     rounds = (replace(client, skips_other_tenants=True), client)

@@ -121,9 +121,9 @@ class Resolver:
         dead: returns the nodes that gossip considers dead. The resolver compares the sets by identity, so an unchanged
             set must be the same object.
         upstream: answers queries for names outside the cluster.
-        refuses_unknown: set this if the state no longer changes, as in the standby. If answers depend on which
-            container asks, a container that is missing from the state then gets SERVFAIL at once, so that the container
-            engine asks another node's resolver.
+        refuses_unknown: whether a container that is missing from the state gets SERVFAIL at once, so that the container
+            engine asks another node's resolver. This applies only if answers depend on which container asks. Set it if
+            the state no longer changes, as in the standby.
     """
 
     def __init__(
@@ -274,7 +274,9 @@ class Resolver:
     # -- answers
 
     async def _answer_or_forward(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
-        """Answer a query without its id, waiting for an unknown client to be identified and forwarding if necessary."""
+        """Return the answer to a query, without its id. If necessary, first wait for an unknown client to be
+        identified, or forward the query upstream.
+        """
         if client is None and self._refuses_unknown:
             return records.make_servfail_if_query(query)
         if client is None:

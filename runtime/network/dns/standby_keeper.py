@@ -139,7 +139,7 @@ class StandbyController:
     Args:
         dead: returns the nodes that gossip considers dead.
         identity: a folder that exists as long as the node belongs to its cluster.
-        path: see `socket_path`.
+        path: the path of the Unix socket at which the standby listens.
     """
 
     def __init__(

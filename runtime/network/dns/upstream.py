@@ -38,9 +38,10 @@ class Timeouts(Struct, frozen=True):
     Attributes:
         server_s: how long to wait for one resolver before also asking the next.
         total_s: how long to wait for all resolvers. Docker's embedded resolver asks the next node's resolver after 4 s.
-        silent_s: a resolver that misses `server_s`, and has answered no query for this long, is marked silent for this
-            long. A silent resolver is still asked, but the next resolver is asked at the same time. A resolver that is
-            slow for just one name is not marked, because the next resolver may not know the same names.
+        silent_s: how long an unresponsive resolver stays marked as silent. A resolver is marked if it misses `server_s`
+            and has answered no query within the last `silent_s`. A silent resolver is still asked, but the next
+            resolver is asked at the same time. A resolver that is slow for just one name is not marked, because the
+            next resolver may not know the same names.
         outage_s: replaces `total_s` while all resolvers are silent. The machine may have no network at all, and C
             libraries repeat their query several times after a SERVFAIL.
     """

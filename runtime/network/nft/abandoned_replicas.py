@@ -48,7 +48,9 @@ class AbandonedReplicas:
         self._kept.pop(task_id, None)
 
     def add_to(self, state: State, unreported: Mapping[str, TaskReport]) -> State:
-        """Return `state` with the kept replicas as members of their networks, but not as endpoints."""
+        """Return `state` with the abandoned replicas added back as members of their networks, but not as service
+        endpoints.
+        """
         if not self._kept:
             return state
         # A container that has inherited the address must not inherit the networks.

@@ -259,7 +259,7 @@ def make_base_chains(overlay: LocalOverlay, group_rules: Sequence[tuple[Expressi
 def _snat_rules(overlay: LocalOverlay) -> tuple[tuple[Expression, ...], ...]:
     """Return the SNAT rules for connections whose replies would otherwise not return through this node.
 
-    That is the case if the container is on another node and the client is not in the overlay, whether the client is a
+    That is the case if the container is on another node and the client is outside the overlay. Such a client may be a
     remote host or a program on this machine.
     """
     hairpin = (

@@ -30,7 +30,7 @@ _PORT_SETTINGS, _HAIRPIN = 12, 4
 """IFLA_PROTINFO and IFLA_BRPORT_MODE (linux/if_link.h)."""
 _READ_BYTES = 8192
 _PROOF_S, _RETRY_S = 600.0, 15.0
-"""How long the result of a passed and of a failed probe is cached. Each probe writes a few lines to the kernel's
+"""How long a probe's result is cached if it passed, and if it failed. Each probe writes a few lines to the kernel's
 log.
 """
 _NO_BRIDGE_PORT = (errno.ENODEV, errno.EOPNOTSUPP, errno.EINVAL)

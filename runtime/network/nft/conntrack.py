@@ -52,8 +52,8 @@ _BY_SOURCE, _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 0, 1 << 1, 1 << 3, 
 _PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
 _SYN_SENT = 1
 _OPEN_STATES = range(_SYN_SENT, 6)
-"""The open TCP states, from SYN_SENT to CLOSE_WAIT, in which one side has closed and may wait for the other
-(nf_conntrack_tcp.h).
+"""The TCP states that count as open, from SYN_SENT to CLOSE_WAIT (nf_conntrack_tcp.h). CLOSE_WAIT is included because
+the side that has closed may still wait for the other.
 """
 _CLOSED_STATES = (7, 8)
 """TIME_WAIT and CLOSE, in which a new connection from the same port replaces the entry."""
@@ -81,7 +81,8 @@ def delete_stale_udp_entries(
 
 
 def delete_stale_udp6_entries(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
-    """Like `delete_stale_udp_entries`, for IPv6 clients of `host`-mode ports.
+    """Delete the conntrack entries of IPv6 UDP clients of `host`-mode ports that point to no current backend, and
+    return the count.
 
     `subnet` is this node's container subnet.
     """
@@ -123,8 +124,9 @@ def delete_closed_tcp_flows(backend: str) -> int:
     """Delete the entries of closed connections that were forwarded to the address `backend`, and return their number.
 
     When a container stops, Docker lists the entries with its address, and then deletes each by its client and server.
-    A client that reuses its port in between has a new connection to another backend under that key, which then hangs.
-    The entry's ID does not prevent this, because the kernel derives it from the key and a reused memory address.
+    If a client reuses its port between those two steps, Docker deletes the entry of the client's new connection to
+    another backend, and that connection hangs. Deleting the closed entries beforehand avoids this. The entry's ID does
+    not prevent this, because the kernel derives it from the key and a reused memory address.
 
     Blocks: run it in a thread. Raises NftError.
     """

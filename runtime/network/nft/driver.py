@@ -52,8 +52,8 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
     Attributes:
         table_check_s: the interval between checks that the tables are complete.
         host_check_s: the interval between checks of the bridge's settings and of the machine's own networks.
-        longest_adoption_s: how long an earlier daemon's rules are kept while there is no leader. The node's containers
-            may be restarted after this time.
+        longest_adoption_s: how long the rules that an earlier daemon left are kept while there is no leader. After this
+            time, the node's containers may be restarted.
         longest_admission_s: how long a container start waits for the rules before it is postponed.
         longest_drain_s: how long a replica that the cluster has deleted keeps its rules while the reverse proxy still
             sends it requests.
@@ -162,7 +162,8 @@ class PacketRules:
     async def delete_closed_connections(self, task_id: str) -> None:
         """Delete the conntrack entries of a replica's closed connections.
 
-        Call this after draining the replica and before stopping it; `conntrack.delete_closed_tcp_flows` explains why.
+        Call this after draining the replica and before stopping it; otherwise Docker's own cleanup may delete the entry
+        of a new connection that reuses a client port. See `conntrack.delete_closed_tcp_flows`.
         """
         task = self._fsm.state.tasks.get(task_id)
         if task is None or self._in_kernel is None:

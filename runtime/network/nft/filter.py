@@ -171,7 +171,9 @@ def _make_forward_chain(local: LocalSubnet, limited: set[Direction]) -> Chain:
 def _make_verdict_rules(
     policy: NetworkPolicy, verdict: str, conditions: Sequence[Expression], *statements: Expression
 ) -> list[tuple[Expression, ...]]:
-    """Return rules that log (if the policy asks) and count connections matching `conditions`, then run `statements`."""
+    """Return rules that count the connections matching `conditions`, log them if the policy asks for it, and then run
+    `statements`.
+    """
     policy_id = PolicyObjectNames(policy.name)
     rules: list[tuple[Expression, ...]] = []
     if policy.traffic_logging:

@@ -2,8 +2,8 @@
 
 The client's node checks each connection once its backend is known. The chain is of type nat, which only the first
 packet of a connection traverses. Each isolation group (such as a network) has a set of its members' addresses, and each
-combination of groups that some container accepts connections from has a chain. So the rules grow with the number of
-networks, and a container is just one element in a few sets.
+container accepts connections from certain groups. There is one chain for each distinct combination of accepted groups.
+So the rules grow with the number of networks, and a container is just one element in a few sets.
 
 The engine chooses a container's address only when it starts the container. So while a restricted task has no address,
 all nodes treat the unknown addresses in its node's subnet as restricted. The server's node also checks a connection if

@@ -39,7 +39,7 @@ def open_socket() -> socket.socket:
 
 
 def send_transaction(kernel: socket.socket, transaction: bytes) -> None:
-    """Like `apply_transaction`, but over a socket from `open_socket`. Also raises OSError."""
+    """Apply an encoded transaction atomically over an open nftables socket. Raises NftError and OSError."""
     kernel.send(transaction)
     # The kernel processes the transaction and queues its responses before `send` returns.
     kernel.setblocking(False)

@@ -271,7 +271,7 @@ class Overlay:
     def _adjust_for_nat(self, wanted: OverlayPlan, actual: KernelState) -> OverlayPlan:
         """Adjust the plan if this node is behind NAT, meaning that no interface has its advertised address.
 
-        An address that an interface had earlier does not count as NAT: its link is merely down.
+        If an interface had that address earlier, the node is not behind NAT: the link is merely down.
         """
         if reconciler.find_link(actual.links, wanted.address) is not None:
             self._own_address = wanted.address

@@ -93,8 +93,8 @@ class EngineNetwork:
 def _is_network_reusable(network: NetworkState, spec: NetworkSpec) -> bool:
     """Return whether an existing network is usable, even if it differs from `spec`.
 
-    Its MTU may differ, since the bridge informs containers about packets that are too large (RFC 1191). While it has
-    containers, its IPv6 subnet may differ, too.
+    Its MTU may differ, since the bridge informs containers about packets that are too large (RFC 1191). While the
+    network has containers, its IPv6 subnet may differ, too.
     """
     existing = replace(network.spec, mtu=spec.mtu)
     if network.containers:

@@ -3,9 +3,10 @@
 The rules are in the format of iptables-save. This module does no I/O.
 
 **Between containers** (`CHAIN` in the filter table). Docker sets the policy of FORWARD to DROP, and provides the chain
-DOCKER-USER for third-party rules; the jump to `CHAIN` is there. Without Docker's chains it is in FORWARD, if that drops
-by policy or the overlay is encrypted. For containers of one node, Docker has a rule of its own, which can be missing if
-other rules changed while it created the network.
+DOCKER-USER for third-party rules; the jump to `CHAIN` is there. If Docker's chains are missing, the jump is in FORWARD
+instead, but only if the policy of FORWARD is DROP or the overlay is encrypted. Docker has its own rule for traffic
+between the containers of one node, but that rule can be missing if other rules changed while Docker created the
+network.
 
 **From containers out of the cluster** (`CHAIN` in the nat table). Masquerading is done here instead of by Docker.
 Docker knows only this node's subnet, and would also hide the addresses of containers that talk to other nodes.
@@ -169,8 +170,8 @@ def _make_published_chain(have: Sequence[str], plan: OverlayPlan, entry: str | N
 def _make_input_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _Chain:
     """Return the `INPUT` chain.
 
-    It is only jumped to if other rules or the policy may drop packets, because every packet to this machine would
-    traverse it.
+    Every packet to this machine would traverse the chain, so the jump to it is added only if other rules or the policy
+    may drop packets.
     """
     has_other_rules = any(line.startswith("-A INPUT ") and not _jumps_to(line, INPUT) for line in have)
     may_drop = has_other_rules or any(line.startswith(":INPUT DROP") for line in have)

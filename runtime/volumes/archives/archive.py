@@ -143,7 +143,11 @@ def read_archive(
 def unpack_tar(
     root: Path, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool] = lambda _: True
 ) -> VolumeContents:
-    """Unpack an uncompressed tar as `read_archive` does. The reader `plain` must detect corruption itself."""
+    """Unpack an uncompressed tar into the empty directory `root`. `admit` may change a member, or return False to skip
+    it.
+
+    The reader `plain` must detect corruption itself.
+    """
     with translate_archive_errors():
         extract_all(str(root), plain, admit)
     return contents(root)

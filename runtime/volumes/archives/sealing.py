@@ -112,7 +112,10 @@ def decrypt_chunks(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes
 
 
 def find_decryption_key(sealed: IO[bytes], passphrase: bytes) -> Key:
-    """Return the key that decrypts the start of an archive. Arguments and errors are as in `decrypt_chunks`."""
+    """Return the key that decrypts the start of an encrypted archive whose MAGIC has already been read.
+
+    Raises SealBroken, or KeyUnavailable if a key must be derived from a passphrase and cannot be.
+    """
     with _translate_errors():
         return _decrypt_first_chunk(sealed, passphrase)[0]
 

@@ -128,7 +128,9 @@ class TreeWalker(ABC):
     def _visit(
         self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
     ) -> None:
-        """Handle an entry such as `./a/b`, with its attributes, a link's target, and a regular file's descriptor."""
+        """Handle one entry such as `./a/b`. `given` holds its extended attributes, `target` a link's target, and
+        `descriptor` an open regular file.
+        """
 
     def walk(self) -> str:
         """Visit all entries, and return a warning about files that shrank, or "". Deleted files are skipped.

@@ -126,7 +126,9 @@ class DumpCommands:
     async def run_approved_dump(
         self, volume: str, dump: Dump, task: Task, stderr: StderrTail, compression: Compression = "zstd"
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Run a dump as `dump` does, for a command that is already approved, such as a preset chosen by the cluster."""
+        """Run an already approved dump command in `task`, and stream the dump in its storage format. A preset that the
+        cluster chose is an example of an approved command.
+        """
         mark, env = secrets.token_hex(16), build_preset_environment(dump.preset, self._state().resolve_spec(task))
         with self.reserve(volume):
             if (copy := find_live_copy(self._state(), volume, self._node_id)) and copy.load:

@@ -345,7 +345,9 @@ def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compre
 def rebuild_tar(
     index: Index, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
 ) -> Iterator[bytes]:
-    """Like `rebuild_archive`, but with uncompressed input and output. `progress` receives each span's size."""
+    """Yield the backup's uncompressed tar in chunks, rebuilt from uncompressed input. `progress` receives the size of
+    each span of file data.
+    """
     sources = [_DataObjectReader(name, plain) for name, plain in zip(index.sources, data, strict=True)]
     parts, size = list[bytes](), 0
     for record in index.records:

@@ -57,7 +57,7 @@ class S3Location(Location):
 def open_location(
     target: Target, secret_key: str | None, resolve: Resolve | None = None, *, has_worked: bool = False
 ) -> Location:
-    """Return the location for a backup target. For `resolve` and `has_worked`, see `S3Store`."""
+    """Return the location for a backup target. `resolve` and `has_worked` are passed on to `S3Store`."""
     if isinstance(target, S3Target):
         return S3Location(target, secret_key, resolve, has_worked=has_worked)
     return DirectoryLocation(Path(target.path))

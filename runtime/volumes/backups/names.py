@@ -55,7 +55,9 @@ class BackupName(Struct, frozen=True, kw_only=True):
         return self.volume, self.owner, self.line, self.base
 
     def may_belong_to(self, owner: str) -> bool:
-        """Return whether the backup has the mark `owner`, or no mark because an older version created it."""
+        """Return whether the backup's name has the schedule hash `owner`, or has no such hash because an older version
+        created it.
+        """
         return self.owner in ("", owner)
 
 
@@ -187,10 +189,10 @@ def list_restore_candidates(stored: Iterable[StoredBackup], dump: str, restored_
 
     `stored` is ordered newest first, or otherwise with the preferred backup first.
 
-    A schedule keeps running after its machine was lost, so its newest backup may be of a new, empty volume. That is
-    suspected if the newest backup is smaller than the last backup of any earlier data lineage (a lineage ends when the
-    volume's data is replaced). All lineages count, since a recovery may take several attempts, each with an empty
-    volume. Backups of the lineage `restored_line` are trusted, because a user chose that data.
+    A schedule keeps running after its machine was lost, so its newest backup may be of a new, empty volume. A data
+    lineage ends when the volume's data is replaced. An empty volume is suspected if the newest backup is smaller than
+    the last backup of any earlier lineage. All lineages count, since a recovery may take several attempts, each with an
+    empty volume. Backups of the lineage `restored_line` are trusted, because a user chose that data.
     """
     lasts: dict[str, StoredBackup] = {}
     for each in stored:
@@ -224,8 +226,8 @@ def select_expired(
     """Return the backups that the retention policy `keep` allows to be deleted.
 
     The newest backup of each kind (archive or dump type) and data lineage never expires. A lineage ends when the
-    volume's data is replaced. Later backups hold different data or need different restore commands, so they cannot
-    replace it.
+    volume's data is replaced. Backups of another lineage hold different data, and backups of another kind need
+    different restore commands, so neither can stand in for that newest backup.
     """
     newest = {(name.line, name.dump): name for name in reversed(newest_first)}
     times_s = _estimate_start_times(newest_first, now_s, steps)

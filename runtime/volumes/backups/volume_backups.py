@@ -215,9 +215,9 @@ class VolumeBackups:
     async def _choose_backup_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
         """Return the number for the new backup's name, which must be higher than that of the `last` stored backup.
 
-        If the store has a number that the cluster does not know, the cluster state and this node's disk were both
-        rolled back. The volume then starts a new data lineage (a new history of its data), so that backups of the
-        rolled-back data never displace the last backup of the newer data.
+        If the store has a backup number that the cluster does not know, then the cluster state and this node's disk
+        were both rolled back. The volume then starts a new data lineage (a new history of its data), so that backups of
+        the rolled-back data never displace the last backup of the newer data.
         """
         if last is None or last.number < run.number:
             return run.number

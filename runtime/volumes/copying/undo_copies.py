@@ -30,8 +30,8 @@ log = structlog.get_logger()
 
 MAX_FREEZE_S = 10.0
 MAX_ROUTINE_COPY_BYTES = 256 << 20
-"""The size limit for undo copies of volumes outside the storage pool before minor changes: a single file upload or,
-below feature level 7, a routine folder sync.
+"""The maximum size of a volume outside the storage pool that gets an undo copy before a minor change. Minor changes are
+a single file upload and, below feature level 7, a routine folder sync.
 """
 
 

@@ -66,7 +66,7 @@ class LeaseRequester:
         self._override = override
 
     async def get(self, plan: FencePlan, copies: dict[str, str], length_s: float) -> Mapping[str, float] | None:
-        """Return each granted lease's length in seconds, as `LEASE` does, or None if nobody responded in time.
+        """Request leases, and return each granted lease's length in seconds, or None if nobody responded in time.
 
         Args:
             copies: as in `LeaseRequest`.
@@ -106,7 +106,9 @@ class LeaseRequester:
         return promised or None
 
     async def _gather_promises(self, plan: FencePlan, lags: Mapping[str, Mapping[str, float]]) -> set[str]:
-        """Return the volumes of each group in which every promotable mirror has promised not to become the writer."""
+        """Ask the mirrors to promise not to become the writer. Return the volumes of the groups in which all mirrors
+        that could be promoted have promised.
+        """
         # A stale cluster state may be missing a mirror.
         if not plan.is_current or plan.state.feature_level < WRITERS_STAY_UP:
             return set()
@@ -135,6 +137,8 @@ class LeaseRequester:
 
 
 def _is_within_lag_bounds(group: VolumeGroup, lags: Mapping[str, float]) -> bool:
-    """Return whether a new lease would respect the group's `lag_bounds`, which only a leader can lift."""
+    """Return whether a new lease would respect the group's limits on replication lag (`lag_bounds`). Only a leader can
+    lift those limits.
+    """
     bounds = ((node_id, bound_s) for node_id, bound_s in group.lag_bounds.items() if node_id in group.mirror_ids)
     return all(lags.get(node_id, math.inf) + RENEW_S <= bound_s for node_id, bound_s in bounds)

@@ -41,8 +41,8 @@ log = structlog.get_logger()
 
 _RETRY_S = 0.2
 _LAG_AT_STOP_S = 15.0
-"""The part of a volume's `max_loss` that is not available for an extended lease. It covers the replication lag when the
-daemon stops, and a leader election.
+"""The time subtracted from a volume's `max_loss` to get the longest lease for a daemon restart. It covers the
+replication lag when the daemon stops, and a leader election.
 """
 _LIST_TIMEOUT_S = 10.0
 _EXTEND_TIMEOUT_S = 5.0
@@ -311,7 +311,7 @@ class FenceController(Fences):
     # -- reports
 
     async def _scan_and_report(self, plan: FencePlan) -> bool:
-        """Run `_scan_networks`, and report on the groups of `plan`.
+        """Scan for container networks that need fences, and report the fence state of the volume groups in `plan`.
 
         Containers that start later are also checked against these groups.
         """

@@ -58,7 +58,9 @@ class Renewal(Struct, frozen=True):
 
 
 class FenceFailure(Struct, frozen=True):
-    """Why a replica's network could not be found, or its fence not lifted. `needed` is as in `Network`."""
+    """Why a replica's network could not be found, or its fence not lifted. `needed` holds the engine names of the
+    volumes that the network needs a lease on.
+    """
 
     needed: frozenset[str]
     problem: str
@@ -160,8 +162,9 @@ class Networks:
     def finish(self, renewal: Renewal, grants: Mapping[str, float], armed: frozenset[str], now_s: float) -> None:
         """Switch the networks that `grants` covers to their new timers. `grants` is empty if nobody responded.
 
-        Other networks keep the rest of their leases. A network that has no fence yet is closed only if it mounts
-        `armed` volumes, so that arming a fence does not interrupt its traffic.
+        Other networks keep the rest of their leases. A network that has no fence yet is blocked only if it mounts
+        `armed` volumes, which must never be served without a lease. That way, setting up a fence does not interrupt the
+        network's traffic.
         """
         networks = dict(self.by_number)
         for number, timer in renewal.timers.items():

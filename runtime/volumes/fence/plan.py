@@ -63,8 +63,8 @@ class FencePlan:
     def choose(self, *, enforced: frozenset[str], mounted: frozenset[str], planned: frozenset[str]) -> frozenset[str]:
         """Return the copies that a network needs a lease on.
 
-        An enforced copy that the state no longer knows stays in the result and never gets a lease, because another node
-        has taken over.
+        If the fence covers a copy that the cluster state no longer lists, another node has taken over. That copy stays
+        in the result and never gets a lease, so the traffic stays blocked.
 
         Args:
             enforced: the copies that the network's fence currently covers.
@@ -104,5 +104,7 @@ def check_runtime_supports_fences(runtime: str) -> None:
 
 
 def is_granted(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:
-    """Return whether `grants` covers all `needed` copies for a timer of `length_s` started before the request."""
+    """Return whether the leases in `grants` cover all `needed` copies for `length_s`. The kernel's timer must have been
+    started before the leases were requested.
+    """
     return all(grants.get(name, 0.0) >= length_s for name in needed)

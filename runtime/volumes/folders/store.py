@@ -68,7 +68,7 @@ class FolderStore:
                 await trio.to_thread.run_sync(replace_contents, directory, fill)
 
     async def sync(self, volume: Volume, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
-        """Sync a client's folder to the volume, as `folder_sync` does. Only new containers see the changes."""
+        """Apply the edits from a client's folder to the volume. Only new containers see the changes."""
         version, read = self.find_version(volume), cast(IO[bytes], ThreadReader(pieces))
         with _translate_errors(volume):
             async with self._make_directory() as files:

@@ -116,7 +116,7 @@ class PoolHealth:
         return PoolDamage(volumes=volumes, errors_in=str(self._pool.root) if self._record.is_unexplained else "")
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Monitor and scrub the pool until cancelled."""
         await self._pool.wait_until_used()
         await self._caught_up()
         async with trio.open_nursery() as nursery:

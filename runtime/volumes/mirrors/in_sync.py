@@ -54,7 +54,7 @@ class InSyncDeps(Struct, frozen=True, kw_only=True):
     Attributes:
         find_link: takes a group ID, an epoch and a node ID, and returns this node's replication link to that mirror, if
             any.
-        measure_intact: as `Continuity.measure`.
+        measure_intact: takes volume keys, and returns the seconds for which none of those volumes has lost a write.
         is_unfenced: returns whether an admin has allowed this node's writers to serve without a leader.
     """
 
@@ -107,7 +107,7 @@ class InSyncMirrors:
         self._changed = trio.Event()
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Keep the set of in-sync mirrors up to date until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._request_rounds)
             while True:
@@ -176,7 +176,9 @@ class InSyncMirrors:
     # -- the in-sync record
 
     def _await_caught_up_mirrors(self, group: VolumeGroup) -> None:
-        """Start waiting for mirrors that keep up, or for slower ones if a mirror is required and none is awaited."""
+        """Add the mirrors that keep up to the set that responses wait for. If a mirror is required and that set is
+        empty, add slower ones.
+        """
         state, now_s = self._deps.fsm.state, trio.current_time()
         is_stuck = not self._awaited and requires_mirror(state, group.namespace)
         for node_id in group.mirror_ids:
@@ -217,7 +219,9 @@ class InSyncMirrors:
         return attempt.is_accepted or (not attempt.is_answered and (group.fence == "off" or self._deps.is_unfenced()))
 
     def _should_drop_mirror(self, group: VolumeGroup, node_id: str) -> bool:
-        """Return whether to stop waiting for a mirror. An in-sync mirror is kept while no response waits for it."""
+        """Return whether responses should stop waiting for a mirror. An in-sync mirror is never dropped unless a
+        response is waiting for it.
+        """
         is_down, is_recorded = is_lost_or_removed(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
         if node_id not in group.mirror_ids or (is_down and not is_recorded):
             return True

@@ -40,7 +40,9 @@ def update_highest_numbers(taken: Mapping[str, int], names: Iterable[str]) -> di
 
 
 def is_forgotten(taken: Mapping[str, int], engine_name: str, name: str) -> bool:
-    """Return whether snapshot `name` is of the copy `engine_name`, but newer than any that its writer remembers."""
+    """Return whether the writer's disk has lost snapshot `name`: it was taken of the engine volume `engine_name`, but
+    is newer than any snapshot that the writer remembers.
+    """
     match = _NAME.fullmatch(name)
     return (
         match is not None

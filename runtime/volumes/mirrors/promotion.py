@@ -31,8 +31,8 @@ log = structlog.get_logger()
 
 
 ApplyLaterWrites = Callable[[str, StoredRound, str, Path], Awaitable[None]]
-"""A function of `(key, round, engine name, directory)` that applies any later writes that this node has to a new copy.
-Raises VolumeError.
+"""A function of `(key, round, engine name, directory)` that updates a newly created copy with any writes that this node
+has from after the round. Raises VolumeError.
 """
 
 

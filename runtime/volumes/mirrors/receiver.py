@@ -41,8 +41,8 @@ class _Refused(Exception):
 class Receiver:
     """Receives replication streams, and records each complete round.
 
-    `state` returns the local cluster state. `is_following` returns whether no failover of a group has used this node's
-    data yet; see `Promises.is_following`.
+    `state` returns the local cluster state. `is_following` returns whether this node still follows a group's writer,
+    which ends once a failover has used this node's data; see `Promises.is_following`.
     """
 
     def __init__(

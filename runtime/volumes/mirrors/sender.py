@@ -62,7 +62,8 @@ class _MirrorFailed(Exception):
 class ReplicationLink:
     """The replication link to the mirror on `node_id`. Times use trio's clock.
 
-    Rounds start at multiples of `period_s`, or of the result of `get_interval_s` if that is above the default.
+    Rounds (sets of snapshots) start at multiples of `period_s`. If `get_interval_s` returns an interval above the
+    default, they start at multiples of that interval.
 
     Attributes:
         delivered: the last delivered round; None until this link has delivered one.

@@ -19,8 +19,8 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         epoch: the group's epoch in which the round was sent, or last confirmed as unchanged.
         data_at_s: the time up to which it has the writer's data, in Unix seconds by the writer's clock.
         age_s: an upper bound on the age of that data, by the mirror's clock.
-        promised_s: how much longer the writer may serve on this node's promise not to be promoted; negative if that has
-            expired.
+        promised_s: the seconds left of this node's promise not to be promoted, which lets the writer keep serving;
+            negative if it has expired.
         snapshot: the name of the volume's snapshot, which is the same on the writer.
     """
 

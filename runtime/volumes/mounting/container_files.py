@@ -22,9 +22,8 @@ from runtime.volumes.mounting.scratch_manager import ScratchController
 def require_safe_mounts(
     engine: Engine, volumes: VolumeProvider, container: HasMounts, owner: str, namespace: str
 ) -> None:
-    """Raise InvalidSpec if a `sub_path` mount could escape its volume, and the app or job `owner` is confined.
-
-    A confined owner is one that is not trusted with the host.
+    """Raise InvalidSpec if a `sub_path` mount could escape its volume, unless the app or job `owner` is trusted with
+    access to the host.
     """
     state = volumes.state()
     if not any(mount.sub_path for mount in container.volumes) or not is_confined(state, owner):

@@ -356,7 +356,9 @@ class VolumeProvider:
     async def _create(
         self, name: str, engine_name: str, *, like: str = "", legacy: bool = False, address: str = ""
     ) -> VolumeState:
-        """Create an engine volume, or return the existing one with that name. For `address`, see `driver_options`."""
+        """Create an engine volume, or return the existing one with that name. `address` is the validated IP address of
+        a network volume's server.
+        """
         if is_pooled(engine_name):
             return await self._create_pooled(name, engine_name, like)
         volume, own = self.find(like or name), self._make_labels(name, like, legacy=legacy)

@@ -32,7 +32,9 @@ class ScratchVolume(Struct, frozen=True):
 
 
 def scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
-    """Yield the scratch volumes to create before the container. `name` is as in `scratch_mounts`."""
+    """Yield the scratch volumes to create before the container. `name` identifies a sidecar or init container, and is
+    empty for the main container.
+    """
     for i, mount in enumerate(container.scratch):
         if not _is_tmpfs(mount):
             engine_name, mode = _name_scratch_volume(mount, task_id, name, i), _choose_permission_bits(mount)

@@ -44,7 +44,9 @@ class ScratchController:
     async def provide(
         self, container: HasMounts, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
-        """Create any missing scratch volumes for a container. The arguments are as in `ContainerFiles.provide`."""
+        """Create any missing scratch volumes for a container. `image` is an image that the engine already has. `name`
+        identifies a sidecar or init container, and is empty for the main container.
+        """
         if not (container.scratch or container.anonymous_volumes):
             return
         has_memory = self._engine.name != "process"

@@ -312,7 +312,9 @@ class StoragePool:
 
 
 def _is_limit_unreachable(limit_bytes: int, pool_bytes: int) -> bool:
-    """Return whether a volume would stay below its limit and its alert threshold even if it filled the pool."""
+    """Return whether a volume that filled the whole pool would still be below both its size limit and its alert
+    threshold.
+    """
     return pool_bytes <= 0.8 * limit_bytes
 
 

@@ -63,7 +63,7 @@ def plan_stores(
     created_at_s: float,
     is_sent: Callable[[Entry], bool] = lambda entry: True,
 ) -> DatabaseSyncPlan:
-    """Plan the part of a sync that covers stores; see `plan_sync`.
+    """Plan how a sync treats the stores (groups of files, such as databases) that were edited in the client's folder.
 
     `is_sent` returns whether the client has sent a file's contents.
     """
@@ -175,7 +175,8 @@ class _Planner:
     def _are_contents_uploaded(self, paths: Collection[str]) -> bool:
         """Return whether the client has sent the contents of all files among `paths`.
 
-        The client omits a store that was open during its dry run, although the store may be closed by now.
+        The client does not upload a database that was open during the preceding dry run, even if it has been closed
+        since.
         """
         entries = (self._entries[path] for path in paths if path in self._entries)
         return all(self._is_sent(entry) for entry in entries if entry.kind == "file")

@@ -50,7 +50,7 @@ class Store(Struct, frozen=True, kw_only=True):
         return path.startswith(prefix) and bool(re.fullmatch(self.members, path[len(prefix) :].partition("/")[0]))
 
     def is_named_by(self, path: str) -> bool:
-        """Return whether `path` is a file that unambiguously identifies this store."""
+        """Return whether `path` is a file that unambiguously identifies this group of files."""
         directory, name = split(path)
         patterns = self.markers if self.fills_directory else (self.members,)
         return directory == self.directory and any(re.fullmatch(pattern, name) for pattern in patterns)

@@ -157,7 +157,9 @@ def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
 def _read_traefik_config(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
 ) -> tuple[StaticConfig, list[Note]]:
-    """Return the static configuration of the file's Traefik, and the refusals that apply if labels become routes."""
+    """Return the static configuration of the compose file's Traefik service, and the errors to report if its labels are
+    translated into routes.
+    """
     for name, service in proxies.items():
         try:
             if len(proxies) > 1:

@@ -14,8 +14,8 @@ _VALUES_PER_MOUNT = 5
 def inherit_volumes(services: Mapping[str, Any], allowance: Allowance) -> tuple[dict[str, Any], list[tuple[str, str]]]:
     """Return the services with their `volumes_from` mounts copied in, and a list of (location, warning).
 
-    A service keeps the key, and is therefore rejected later, if it names a container, a service with no mounts in the
-    file, or a service with an anonymous volume, which belongs to a single replica. Raises TooLarge.
+    `volumes_from` is left in place, and rejected later, if it names a container, a service with no mounts in the file,
+    or a service with an anonymous volume. Such a volume belongs to a single replica. Raises TooLarge.
     """
     result, warnings = dict(services), []
     sources = {name: _parse_volumes_from(service) for name, service in services.items()}

@@ -53,7 +53,7 @@ FileReader = Callable[[Path], bytes]
 
 
 class VolumeFolder(Struct, frozen=True):
-    """A local directory that a volume represents. The directory need not exist.
+    """A local directory whose contents are stored in a volume. The directory need not exist.
 
     Attributes:
         parts: the relative paths that services mount; "" is the whole directory.

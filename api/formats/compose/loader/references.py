@@ -106,7 +106,9 @@ def _needs_value_at_load(path: FieldPath, text: str) -> bool:
 
 
 def _should_substitute_at_load(path: FieldPath, text: str, filled: str) -> bool:
-    """Return whether to substitute a secret value while loading, because doing so later would differ."""
+    """Return whether a secret value must be substituted while loading, because substituting it later would give a
+    different result.
+    """
     match path:
         case ("services", _, "build", *_):
             # An unchanged build can then be skipped.

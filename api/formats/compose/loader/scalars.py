@@ -103,7 +103,7 @@ def parse_pairs(value: Any, place: str) -> dict[str, Any]:
 
 
 def parse_labels(value: Any, place: str) -> dict[str, Any]:
-    """Parse labels as `parse_pairs` does, with "" for a missing value."""
+    """Parse ``{A: 1}`` or ``["A=1", "B"]`` into a mapping of labels. A name without a value maps to ""."""
     return {name: "" if given is None else given for name, given in parse_pairs(value, place).items()}
 
 

@@ -39,7 +39,8 @@ def collect_sources(
         project: the project, with its local files embedded.
         files: the compose files. Later files override earlier ones.
         read: the contents of all files that were read to load the project.
-        environment, env_files, profiles: as for `load`. Only the `environment` variables that the files use are kept.
+        environment, env_files, profiles: the process environment, the env files and the enabled profiles with which the
+            project was loaded. Only the `environment` variables that the files use are kept.
     """
     first, *others = map(_make_absolute, files)
     folder = first.parent
@@ -101,7 +102,9 @@ def find_variable_names(text: str) -> Iterator[str]:
 
 
 def _make_local_file_fields(path: Path, data: bytes, *, with_owner: bool) -> dict[str, Any]:
-    """Return the non-default fields of a LocalFile. The owner alone counts as non-default only if `with_owner`."""
+    """Return the non-default fields of a LocalFile. If only the file's owner differs from the default, it is included
+    only if `with_owner` is true.
+    """
     content, encoding = encode_as_text(data)
     file: dict[str, Any] = {"content": content}
     if encoding != "text":

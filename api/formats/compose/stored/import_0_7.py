@@ -53,7 +53,7 @@ _SEARCHED_FIELDS = EXPANDED_FIELDS | {"sidecars", "init_containers"}
 async def import_legacy_rendering(call: Call, stack: str) -> Rendering:
     """Reconstruct the rendering of the running stack. Raises ApiError.
 
-    A running value counts as a manual change only if no deploy since the last successful one explains it.
+    A value in a running spec counts as a manual change only if no deploy since the last successful deploy explains it.
     """
     state = call.state
     live, rows = capture_stack_members(state, stack, ReplacedObjects()), _list_effective_deploys(state, stack)
@@ -260,7 +260,9 @@ async def import_legacy_source(
 
 
 def _remove_settings(spec: W, settings: StackSettings) -> W:
-    """Return a deployed spec as the files defined it, without `settings` and the mounts of secret variables."""
+    """Return a deployed spec as the compose files defined it, by removing the effects of `settings` and the mounts of
+    secret variables.
+    """
     hidden = settings.hidden.get(spec.name, FileValues())
     for database, each in hidden.connections.items():
         spec = without_variables(spec, (each.variable, make_password_mount(database).env or ""))
@@ -297,7 +299,8 @@ def _restore_file_values(container: Any, values: FileValues) -> Any:
 
 
 def _remove_false_references(own: Any, read: Any, suspects: Collection[str]) -> Any:
-    """Return `own` with the original text from `read` wherever a `suspects` reference was inserted by mistake.
+    """Undo the secret references that were inserted into `own` by mistake, restoring the original text from `read`.
+    `suspects` lists the references that may be mistaken.
 
     Old versions searched the specs for secret values, and replaced each match with a reference.
     """

@@ -62,7 +62,7 @@ class StoredStack:
         return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
 
     async def describe(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
-        """Like `render`, but leave the variables unapplied if they would make the files invalid."""
+        """Render the source with `settings`, leaving the variables unapplied if they would make the files invalid."""
         try:
             return await self.render(settings, has_contents=has_contents)
         except InvalidRequest:

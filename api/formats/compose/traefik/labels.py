@@ -51,7 +51,7 @@ def is_enabled(labels: Mapping[str, str], static: StaticConfig) -> bool:
 
 
 def reject_unknown_labels(labels: Mapping[str, str]) -> None:
-    """Raise NotCarried for an unknown `traefik.http` label, which may be a misspelled guard."""
+    """Raise NotCarried for an unknown `traefik.http` label, which may be a misspelled access restriction."""
     for label in labels:
         if label.lower().startswith("traefik.http.") and not _KNOWN_LABEL.fullmatch(label):
             raise NotCarried(f"the label `{label}` is unknown")

@@ -1,9 +1,9 @@
 """Translates the middlewares of a Traefik router into route settings. Pure.
 
 Traefik applies middlewares in the order in which the router lists them. A Hivemind route has a fixed order: allow list,
-rate limit, login, redirects, prefix stripping, rewrites, request headers. If routes do not support an option, or not at
-that position, and the option may protect the service, then the router gets no route. Other unsupported options are
-ignored with a warning.
+rate limit, login, redirects, prefix stripping, rewrites, request headers. An option is unsupported if routes lack it,
+or cannot apply it at that position. If such an option may protect the service, the router gets no route. Other
+unsupported options are ignored with a warning.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ class RouterSettings:
     """Accumulates the route settings that result from one router's middlewares.
 
     Attributes:
-        strip: the prefixes of each StripPrefix middleware that precedes all rewrites.
+        strip: the prefixes of each StripPrefix middleware that comes before any rewrite.
         redirects: for each domain, the redirects keyed by exact path; the key None means all paths.
         patterns: the regex redirects that cannot be reduced to exact paths, keyed by domain.
         secrets: the ``htpasswd`` lines for basic auth, keyed by secret name.
@@ -129,8 +129,8 @@ class RouterSettings:
     def __init__(self, domains: Iterable[str], *, has_tls: bool, adds_tls: bool, has_route_rules: bool) -> None:
         """Start with no middlewares, for a router that serves `domains`.
 
-        `adds_tls` says whether the route serves over HTTPS what the router served over HTTP. `has_route_rules` says
-        whether the cluster's feature level supports headers, CORS, rate limits and patterns.
+        `adds_tls` says whether the route uses HTTPS although the router used plain HTTP. `has_route_rules` says whether
+        the cluster's feature level supports headers, CORS, rate limits and patterns.
         """
         self._has_tls, self._adds_tls, self._has_route_rules = has_tls, adds_tls, has_route_rules
         self._fields: dict[str, Any] = {}

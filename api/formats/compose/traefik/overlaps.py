@@ -4,8 +4,8 @@ The two match requests differently. Traefik chooses a router by entry point and 
 also matches `/admin.php`. Hivemind chooses the route with the longest path, matching whole segments. In addition, the
 requests of a router that got no route go to any other route that covers them.
 
-Both choices change only at the paths in the rules. So this module compares the choices for a few sample requests around
-each such path, which covers all requests.
+The chosen router and the chosen route can change only at the paths that the rules name. Comparing them for a few sample
+requests around each such path therefore covers all requests.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ class RouterClaim(Struct, frozen=True, kw_only=True):
     """A set of requests that a Traefik router may match, with the router's access controls.
 
     Attributes:
-        service: the compose service, or the Traefik service if the router targets another container's.
+        service: the compose service that gets the requests. If the router targets a Traefik service of another
+            container, that service's name instead.
         domain: the matched domain; None for any domain.
         guards: the names of the middlewares and TLS options that may reject clients.
         edits: the names of the middlewares that change paths or headers in a way that may protect the service.

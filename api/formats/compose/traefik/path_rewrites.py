@@ -54,7 +54,7 @@ def parse_literal_path(pattern: str) -> str | None:
 def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRedirect:
     """Translate a RedirectRegex middleware into a pattern redirect.
 
-    `adds_tls` says whether the route serves over HTTPS what the router served over HTTP.
+    `adds_tls` says whether the route uses HTTPS although the router used plain HTTP.
     """
     regex, replacement = (options.get(f"redirectregex.{name}", "") for name in ("regex", "replacement"))
     pattern, to = _translate(

@@ -78,7 +78,8 @@ class Backends(Struct, frozen=True):
     ports: tuple[int, ...]
 
     def choose(self, router: Options) -> Options:
-        """Return the options of the Traefik service that `router` names, or else of the only one.
+        """Return the options of the Traefik service that `router` names. If it names none, use the only service that
+        the labels define.
 
         Raises NotCarried if that service is ambiguous or defined elsewhere.
         """

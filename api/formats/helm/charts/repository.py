@@ -36,7 +36,7 @@ async def fetch(
     devel: bool = False,
     logins: RegistryLogins | None = None,
 ) -> bytes:
-    """Fetch a chart's archive from a repository. See `HelmCharts.fetch`."""
+    """Fetch the archive of the newest version of `chart` that satisfies `version`. Raises ChartError."""
 
     async def work(source: RepositoryClient) -> bytes:
         if not chart:
@@ -49,7 +49,7 @@ async def fetch(
 
 
 async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
-    """Search a repository's index for charts. See `HelmCharts.search`."""
+    """Search a repository's index, and return the matching chart versions. Raises ChartError."""
     if repository.is_oci:
         raise ChartError(
             "registries cannot be searched; name the chart, as in `hivemind helm show chart REPOSITORY/CHART`"

@@ -69,7 +69,10 @@ def requests(
 
 
 def _print_new_requests(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
-    """Print the access log entries that are not in `shown`, and return the value of `shown` for the next poll."""
+    """Print the access log entries that are not in `shown`, the set of entries already printed.
+
+    Returns the set to pass as `shown` for the next poll.
+    """
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):
         if line not in shown:

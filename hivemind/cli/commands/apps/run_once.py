@@ -37,8 +37,8 @@ def make_unique_name(name: str) -> str:
 def run_once(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
     """Deploy the app in `body`, wait for its command to exit, delete the app, and return the exit code.
 
-    With `interactive`, the command is attached to standard input, and with `terminal` also to the terminal. In that
-    case it runs by exec in a container whose own command only sleeps. Raises ClientError.
+    With `interactive`, the command is attached to standard input, and with `terminal` also to the terminal. An
+    interactive command is run through exec, in a container whose main process only sleeps. Raises ClientError.
     """
     if terminal and not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise click.UsageError("--tty needs a terminal as standard input and output")

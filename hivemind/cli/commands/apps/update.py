@@ -110,7 +110,9 @@ def update(
 
 
 def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the list fields that differ between the spec `before` and `body`, with the items of both merged."""
+    """Merge the items of each list field that differs between the specs `before` and `body`. Return the merged
+    fields.
+    """
     return {
         name: [*before[name], *(item for item in items if item not in before[name])]
         for name, items in body.items()

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 _PATH = "/backups/policy"
 _INIT_TIMEOUT_S = 600.0
-"""The timeout of `backup init`. It is longer than a node retries an unresponsive backup target, so that the user sees
-the node's error.
+"""The timeout of `backup init`. It exceeds the time for which a node retries an unresponsive backup target, so that the
+user sees the node's error.
 """
 _PERIODS = ("last", "daily", "weekly", "monthly")
 

@@ -88,8 +88,8 @@ def leave(session: Session, yes: bool) -> None:
 def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
     """Return the ID and address of the node that should leave. `asked` is the node that the CLI is connected to.
 
-    Raises click.UsageError if the user probably means this machine's node, but it cannot be identified among the
-    members.
+    Raises click.UsageError if the user probably means this machine's node, but that node cannot be identified among the
+    cluster's members.
     """
     addresses = {node["id"]: node["address"] for node in fetch_all_rows(session, "/nodes", "nodes")}
     if session.server_is_given:
@@ -114,7 +114,7 @@ def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
 def _list_data_dirs() -> list[Path]:
     """Return the default data directories of the systemd service and of this user's daemon.
 
-    They still exist after their node has left the cluster.
+    These directories still exist after a node has left the cluster.
     """
     from hivemind.config import default_data_dir
 

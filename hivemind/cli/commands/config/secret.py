@@ -181,7 +181,7 @@ def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -
 
 
 def _map_secret_names(variables: dict[str, str], prefix: str) -> dict[str, str]:
-    """Map the name of each secret to create to its variable.
+    """Return a mapping from the name of each secret to create to the variable that it comes from.
 
     Raises click.UsageError for invalid or duplicate names, before anything is stored.
     """

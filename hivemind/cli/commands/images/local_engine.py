@@ -51,8 +51,9 @@ class LocalEngine:
     def temporary_tag(self, name: str, image_id: str, *, lasting: str) -> Iterator[None]:
         """Tag an image as `name` for the duration of the block.
 
-        Engines delete an image when its last tag is removed. So an image without other tags also gets the permanent tag
-        `lasting`. If that tag is taken, the image keeps `name` afterwards.
+        Engines delete an image when its last tag is removed. So an image without other tags is also given a permanent
+        tag, which `lasting` specifies. If another image already has that permanent tag, `name` is not removed after the
+        block.
         """
         before = self._find_image_id(name)
         has_another = bool(self._inspect_image(image_id).get("RepoTags")) or self._tag_if_unused(image_id, lasting)

@@ -133,7 +133,9 @@ def _find_local_registry(server: str, credentials: Credentials, ca: str | None) 
 
 
 def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
-    """Return the loopback address header that the registry at `server` reports, or "" if there is none."""
+    """Return the loopback address that the registry at `server` reports in a response header, or "" if it reports
+    none.
+    """
     from hivemind.client.http_connection import HttpConnection
     from hivemind.client.http_messages import list_connection_errors
 

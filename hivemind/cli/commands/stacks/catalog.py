@@ -57,8 +57,8 @@ def _send(session: Session, method: str, path: str, body: Row | None = None, **p
 def _plan(send: Send, body: Row, mode: DeployMode) -> Row:
     """Return the result of a dry run of an install or upgrade.
 
-    The dry run uses the real deploy's mode, because an atomic deploy is not blocked by the rollouts of an earlier
-    deploy.
+    The dry run uses the same `mode` as the real deploy, because the mode affects the result: unfinished rollouts of an
+    earlier deploy do not block an atomic deploy.
     """
     return submit("", lambda fields: send(body | fields | {"dry_run": True}), mode, has_stages=False).response
 

@@ -252,8 +252,8 @@ def _format_history_row(row: Row) -> Row:
 def _merge_runs_and_deploys(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Row]) -> list[Row]:
     """Return the history rows of a git stack.
 
-    These are its pipeline runs, each with the number and changes of its deploy, merged with the deploys in `others`,
-    which no pipeline run started.
+    There is a row for each pipeline run, with the number and changes of the run's deploy. There is also a row for each
+    deploy in `others`, which no pipeline run started.
     """
     by_run = {each["source"]["run_id"]: each for each in reversed(deploys)}
     rows = [

@@ -70,7 +70,8 @@ _APP_COLUMNS = {
 def _add_summary_columns(row: dict[str, Any]) -> dict[str, Any]:
     """Add the summary status, problem and git columns to a stack's row.
 
-    A running stack may still have a problem: services that were rolled back run, but not in the requested version.
+    A running stack may still have a problem. For example, a service that was rolled back is running, but not in the
+    requested version.
     """
     if summary := row.get("summary"):
         status, text = describe_summary(summary)
@@ -109,7 +110,7 @@ def _list_drift_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterat
 
 
 def _explain_other_failure(session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None) -> None:
-    """Print why the first failed service that the root cause `cause` does not mention has failed.
+    """Print the failure of the first failed service that the root cause (`cause`) does not already cover.
 
     The output is the failure reason and the last log lines of one of the service's containers.
     """

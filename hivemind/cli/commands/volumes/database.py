@@ -185,7 +185,8 @@ async def _wait_for_first_start(client: Client, name: str) -> None:
 def _wait_after_data_replaced(session: Session, before: Row, answer: Row) -> None:
     """Wait for the database to restart with its replaced data, and print `answer`.
 
-    Also print the lines of the user's app file that must be updated. `before` is the app from before the replacement.
+    Also print which lines the user must update in the app's spec file. `before` is the app as it was before the
+    replacement.
     """
     after = _fetch_app(session, before["name"])
     lines = [] if after["image"] == before["image"] else [f"image: {after['image']}"]

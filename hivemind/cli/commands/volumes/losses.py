@@ -19,7 +19,10 @@ add_yes_option = click.option("--yes", "-y", is_flag=True, help="Skip the confir
 add_ignored_yes_option = click.option(
     "--yes", "-y", is_flag=True, expose_value=False, help="Accepted, although there is no prompt."
 )
-"""For commands that delete data without a prompt, so that scripts can pass --yes to every destructive command."""
+"""An ignored --yes flag for commands that delete data without a prompt.
+
+It lets scripts pass --yes to every destructive command.
+"""
 
 
 def may_ask(*, yes: bool) -> bool:
@@ -28,7 +31,10 @@ def may_ask(*, yes: bool) -> bool:
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Prompt for confirmation if `may_ask` allows it. Raises click.Abort if the user declines."""
+    """Prompt for confirmation, unless --yes was given or the session is not interactive.
+
+    Raises click.Abort if the user declines.
+    """
     if may_ask(yes=yes):
         click.confirm(question, abort=True, err=True)
 

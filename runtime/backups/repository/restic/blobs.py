@@ -76,7 +76,8 @@ class Blobs(Catalog):
     async def mark_truncated(self) -> None:
         """Mark the packs that have the wrong size as damaged.
 
-        A prune looks for damage only in the object listings, which do not include the expected sizes.
+        Without a mark, a prune would not notice this damage. It looks only at the object listings, which do not include
+        the expected sizes.
         """
         truncated = {each.id for each in self.index.list_packs() if each.stored_bytes not in (None, each.size_bytes)}
         await run_each_concurrently(self.store.mark, truncated - self.marks)
@@ -141,7 +142,8 @@ class Blobs(Catalog):
                 self._has_looked_again = True
 
     def locate(self, key: bytes) -> list[BlobLocation]:
-        """Like `Index.locate`, but refresh the listing once if the blob is not found.
+        """Return the locations of all copies of a blob, best first. If none is found, refresh the listing once and look
+        again.
 
         A listing during a prune may miss both the old and the new pack.
         """

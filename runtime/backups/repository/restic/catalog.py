@@ -59,8 +59,8 @@ class Catalog(ABC):
         """List the index files, deletion marks and packs, and reconcile the index with them.
 
         The order of the listings matters. An index file is written after its pack, and a mark is deleted after its
-        pack. A listed index file without a pack therefore indicates a loss, and a listed pack without a mark had no
-        mark when the marks were listed.
+        pack. So if an index file is listed but its pack is not, the pack is lost. And if a pack is listed but no mark
+        is, the pack really was unmarked when the marks were listed.
         """
         index_sizes = await self.store.list_sizes(INDEX)
         marks = set(await self.store.list_sizes(MARKS))

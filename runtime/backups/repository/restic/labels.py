@@ -17,8 +17,8 @@ PROJECT = "project"
 PROJECT_TAG, INCOMPLETE_TAG = "hivemind:project", "hivemind:incomplete"
 """These tags cannot collide with volume names, which contain no colon."""
 _PROJECT_OFFSET_NS, _VOLUME_OFFSET_NS = 100_000_000, 200_000_000
-"""The time offsets of a backup's snapshots, which date the project's snapshot first so that restic's `latest` selects a
-volume.
+"""The time offsets of a backup's snapshots. The compose project's snapshot is dated before the volumes', so that
+restic's `latest` selects a volume.
 
 Both offsets are within the same second, and so within the same retention period of `restic forget`.
 """

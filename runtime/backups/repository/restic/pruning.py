@@ -104,7 +104,7 @@ class Pruner:
             await self._hide_damaged_copies()
 
     async def repair_index(self) -> None:
-        """Make restic's index point at the intact copies of blobs, as `prune` does, but without deleting any pack."""
+        """Make restic's index point at the intact copies of blobs, without deleting any pack."""
         if problem := await self._store.explain_lock(exclusive_only=False):
             raise StoreError(problem)
         await self._blobs.adopt(self._run)
@@ -119,8 +119,9 @@ class Pruner:
     async def _hide_damaged_copies(self) -> None:
         """For each damaged pack that must be kept, remove the blobs that have a good copy from restic's index.
 
-        `restic restore` tries only one copy of a data blob, so it could otherwise fail even for intact points. It tries
-        every copy of a tree, but first retries a missing or truncated pack, once for each directory.
+        `restic restore` tries only one copy of a data blob, so it could otherwise fail even for intact points. For a
+        tree, restic does try every copy. But it first retries the missing or truncated pack, and repeats that delay for
+        each directory.
         """
         blobs, store = self._blobs, self._store
         unsound = (each for each in blobs.index.list_packs() if not each.is_intact_and_unmarked)

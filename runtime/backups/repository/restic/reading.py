@@ -211,7 +211,7 @@ def check_presence(blobs: Blobs, data: StoredData) -> None:
 
 
 async def check_restic_compatibility(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None:
-    """Raise RepositoryDamaged for damage that `stream_entries_with_data` can tolerate, but restic itself cannot."""
+    """Raise RepositoryDamaged for damage that Hivemind's own reader tolerates, but restic itself does not."""
     await blobs.store.check_files(snapshots)
     for data in snapshots.values():
         with suppress(Corrupt):

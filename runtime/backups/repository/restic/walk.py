@@ -98,7 +98,7 @@ class BlobWriter:
     def are_all_stored(self, blob_ids: list[str]) -> bool:
         """Return whether all these data blobs are stored, using one query.
 
-        False is inconclusive; `has` then decides.
+        False only means that this quick check failed. The caller must then check each blob with `has`.
         """
         packs = self._index.find_packs(blob_ids)
         return packs is not None and all(each.is_usable for each in packs) and self._blobs.doubtful.isdisjoint(packs)
@@ -166,9 +166,10 @@ class DirectoryWriter(TreeWalker):
     """Runs one backup pass over the directory `root`, writing its files and trees as blobs.
 
     Args:
-        digest_key: a random Poly1305 key. Without hardware acceleration, SHA-256 would take up most of the time for
-            which containers are frozen. A pass before the freeze therefore records the blocks of recently changed files
-            by their faster Poly1305 digest, and the pass during the freeze looks them up.
+        digest_key: a random Poly1305 key, used to keep the freeze of the containers short. Without hardware
+            acceleration, SHA-256 would take up most of the freeze. A pass before the freeze therefore records the
+            blocks of recently changed files by their faster Poly1305 digest, and the pass during the freeze looks them
+            up.
     """
 
     _order = staticmethod(os.fsencode)
